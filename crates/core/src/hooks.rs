@@ -32,6 +32,8 @@ pub const MAX_WAITING_COMPLAINTS: usize = 8;
 pub const MAX_LEFT_OVER: usize = 4;
 /// A `stop` is tried even then: it is what keeps the resource from running twice. But not for ever.
 pub const MAX_LEFT_OVER_FOR_STOP: usize = 8;
+/// A call whose time is over as it begins would have to be looked at before it has begun.
+const LEAST_BUDGET: Duration = Duration::from_millis(1);
 
 /// An event that the exec script is called for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, IntoStaticStr, VariantNames)]
@@ -101,7 +103,8 @@ impl fmt::Display for Hook {
 pub struct Limits {
     start: Duration,
     stop: Duration,
-    kill: Duration,
+    /// `None`: the script knows no `kill`.
+    kill: Option<Duration>,
     status: Duration,
     other: Duration,
 }
@@ -112,18 +115,29 @@ impl Limits {
         Self {
             start: resource.start_timeout,
             stop: resource.stop_timeout,
-            kill: resource.last_budget(),
+            kill: resource.kill_timeout,
             status: resource.status_timeout,
             other: resource.hook_timeout,
         }
     }
 
+    pub(crate) const fn knows_kill(&self) -> bool {
+        self.kill.is_some()
+    }
+
+    /// The same, where the end of a lease leaves no more time than this.
+    pub(crate) fn ending_within(mut self, budget: Duration) -> Self {
+        let last = self.kill.as_mut().unwrap_or(&mut self.stop);
+        *last = budget.max(LEAST_BUDGET).min(*last);
+        self
+    }
+
     /// The limit of a call.
-    pub const fn of_hook(&self, hook: Hook) -> Duration {
+    pub fn of_hook(&self, hook: Hook) -> Duration {
         match hook {
             Hook::Start => self.start,
             Hook::Stop => self.stop,
-            Hook::Kill => self.kill,
+            Hook::Kill => self.kill.unwrap_or(self.stop),
             Hook::Status => self.status,
             Hook::Connect | Hook::Disconnect | Hook::Complain | Hook::Role { .. } => self.other,
         }
@@ -370,6 +384,8 @@ impl HookQueue {
             running.stage = Stage::Terminated { until: now + TERM_GRACE, outcome: Outcome::CutShort };
             out.push(HookAction::Terminate(running.call.id));
         }
+        // Also behind a `stop` that is under way already.
+        self.waiting.retain(|call| call.hook != Hook::Start);
         if !self.has(hook) {
             self.push(now, hook, reason, out);
         }

@@ -12,6 +12,7 @@ pub mod event;
 pub mod failures;
 pub mod fence;
 pub mod fitness;
+mod guardian;
 pub mod hardware_watchdog;
 pub mod hooks;
 mod lateness;

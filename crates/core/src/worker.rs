@@ -11,8 +11,9 @@ use alloc::vec::Vec;
 use crate::config::Resource;
 use crate::event::{Event, GiveUp};
 use crate::failures::Failures;
+use crate::guardian::Guardian;
 use crate::hardware_watchdog::{self, Guarded};
-use crate::hooks::{Hook, HookQueue, Limits};
+use crate::hooks::Hook;
 use crate::lateness::Lateness;
 use crate::pause::Flag;
 use crate::rate_limit::RateLimit;
@@ -113,12 +114,16 @@ impl Worker {
     /// A worker that takes up its role.
     pub fn new(now: Instant, assignment: Assignment) -> (Self, Vec<Action>) {
         let Assignment { node, resource, role, changed_from, replaces, lease, in_haste, names: _ } = assignment;
-        let hooks = HookQueue::new(Limits::of(&resource));
+        let mut guardian = Guardian::new(&resource);
+        if in_haste && lease.is_none() {
+            // For what one that died has left running, under a lease that nobody renews.
+            guardian.hurry();
+        }
         let mut base = Base {
             resource,
             state: State::Unknown,
             attempts: 0,
-            hooks,
+            guardian,
             finished: VecDeque::new(),
             last_status: None,
             statuses: Vec::new(),
@@ -136,8 +141,6 @@ impl Worker {
             has_last_word: false,
             secures_until: None,
             must_stop: lease.as_ref().is_some_and(|part| part.must_stop),
-            // For what one that died has left running, under a lease that nobody renews.
-            in_haste: in_haste && lease.is_none(),
             next_link: 1,
             reported: None,
             report_due: now,
@@ -147,10 +150,6 @@ impl Worker {
         };
         if let Some(old) = changed_from {
             base.call(now, Hook::Role { old, new: role }, "the role has changed");
-        }
-        if let Some(promised) = lease.as_ref().and_then(|part| part.promised) {
-            let configured = base.resource.last_budget();
-            base.set_last_budget(promised.min(configured));
         }
         let lease = lease.filter(|_| role != Role::Init);
         let has_lease = lease.is_some();
@@ -191,6 +190,7 @@ impl Worker {
         ) = (&input, &mut self.members)
         {
             members.carried_on(now, *lease);
+            self.base.guardian.set_permit(members.permit());
         }
         if let Some(actions) = self.rest_on(now, &input) {
             return actions;
@@ -229,29 +229,26 @@ impl Worker {
         let duty = match (&self.base.ending, &self.duty) {
             (Some(ending), duty) => {
                 let touch = match duty {
-                    Duty::Primary(primary) if ending.stop.is_some() => Some(primary.next_touch(&self.base)),
+                    Duty::Primary(primary) if self.base.guardian.is_ending() => Some(primary.next_touch(&self.base)),
                     _ => None,
                 };
-                let goodbye = ending.goodbye_until.filter(|_| !self.base.is_vital());
-                let times = [touch, self.stop_again_at(), goodbye, self.budget_ends(), self.base.secures_until];
-                times.into_iter().flatten().min()
+                let goodbye = ending.goodbye_until.filter(|_| !self.base.guardian.is_vital());
+                [touch, goodbye, self.base.secures_until].into_iter().flatten().min()
             }
             (None, Duty::Init) => None,
             (None, Duty::Primary(primary)) => Some(primary.next_deadline(&self.base)),
             (None, Duty::Secondary(secondary)) => Some(secondary.next_deadline(&self.base)),
             (None, Duty::Watchdog(watchdog)) => watchdog.next_deadline(&self.base),
         };
-        let members = self.members.as_ref().filter(|_| self.keeps_in_touch()).map(|members| {
-            let beat = members.next_deadline(&self.base, self.duty.hears_primary());
-            members.lease_ends().filter(|_| !self.base.has_made_way()).map_or(beat, |end| end.min(beat))
-        });
+        let members = self.members.as_ref().filter(|_| self.keeps_in_touch());
+        let members = members.map(|members| members.next_deadline(&self.base, self.duty.hears_primary()));
         let others = [self.base.floods.next_deadline(), self.waits_until(), self.hands_over_until()];
-        [duty, members, self.base.hooks.next_deadline()].into_iter().chain(others).flatten().min()
+        [duty, members, self.base.guardian.next_deadline()].into_iter().chain(others).flatten().min()
     }
 
     /// Until everything is stopped the lease is renewed: nobody else shall start meanwhile.
     fn keeps_in_touch(&self) -> bool {
-        self.base.secures_until.is_some() || self.base.ending.as_ref().is_none_or(|ending| ending.stop.is_some())
+        self.base.secures_until.is_some() || self.base.ending.is_none() || self.base.guardian.is_ending()
     }
 
     /// The epoch of the lease that is held, for the script.
@@ -266,9 +263,9 @@ impl Worker {
 
     /// Until when what runs here will have ended, unless the lease is renewed; `None` when no lease says so.
     pub fn guarded(&self) -> Option<Guarded> {
-        let members = self.members.as_ref()?;
+        let permit = self.base.guardian.permit()?;
         let renewed_before = hardware_watchdog::renewed_before(&self.base.resource);
-        Some(Guarded { until: members.lease_ends()? + members.promised(), renewed_before })
+        Some(Guarded { until: permit.until + permit.budget, renewed_before })
     }
 
     /// The settings in force.
@@ -278,13 +275,12 @@ impl Worker {
 
     /// Everything that depends on the time or on a hook that is over.
     fn tick(&mut self, now: Instant) {
-        self.base.hooks_on_timer(now);
         self.tick_members(now);
+        self.mind_lease(now);
+        self.base.guard(|guardian| guardian.on_timer(now));
         while let Some(finished) = self.base.finished.pop_front() {
             self.base.note_pace(now, &finished);
-            if self.base.ending.is_some() {
-                self.base.on_finished_while_ending(now, &finished);
-            } else {
+            if self.base.ending.is_none() && !self.base.guardian.is_ending() {
                 match &mut self.duty {
                     Duty::Primary(primary) => primary.on_finished(now, &mut self.base, &finished),
                     Duty::Secondary(secondary) => secondary.on_finished(now, &mut self.base, &finished),
@@ -311,9 +307,10 @@ impl Worker {
         }
         self.continue_ending(now);
         // A `stop` may have begun only now, when the votes could not be kept.
-        if let (Some(Ending { stop: Some(_), .. }), Duty::Primary(primary)) = (&self.base.ending, &mut self.duty) {
+        if let (true, Duty::Primary(primary)) = (self.base.guardian.is_ending(), &mut self.duty) {
             primary.stay_in_touch(now, &mut self.base);
         }
+        self.mind_lease(now);
     }
 
     /// The other nodes and the lease: what the role must know of it.
@@ -325,7 +322,6 @@ impl Worker {
         let Some(members) = &mut self.members else { return };
         members.on_timer(now, &mut self.base, hears_primary);
         let is_ending = self.base.ending.is_some();
-        let mut is_gone = false;
         for news in members.take_news() {
             match (news, &mut self.duty) {
                 (members::News::Won(grant), Duty::Secondary(_)) if !is_ending => self.base.tell(ToDaemon::Won(grant)),
@@ -336,7 +332,7 @@ impl Worker {
                 (members::News::Forced { remote }, Duty::Primary(primary)) => {
                     if self.base.state == State::Run && !is_ending {
                         self.base.event(Event::RanTwice { remote: remote.clone() });
-                        self.base.in_haste = true;
+                        self.base.guardian.hurry();
                     }
                     primary.outranked_by(GiveUp::Forced { remote });
                 }
@@ -346,13 +342,9 @@ impl Worker {
                 (members::News::WaitsForTurn, Duty::Watchdog(watchdog)) => watchdog.on_turn_awaited(now, &self.base),
                 (members::News::Gone { holder, epoch }, Duty::Primary(_)) => {
                     self.base.event(Event::LeaseTaken { by: holder, epoch });
-                    is_gone = true;
                 }
                 _ => {}
             }
-        }
-        if is_gone {
-            self.look_at_the_clock(now);
         }
     }
 
@@ -367,40 +359,31 @@ impl Worker {
 
     /// News that have waited while this process was frozen must not hide how long that was.
     fn look_at_the_clock(&mut self, now: Instant) {
-        let lease_ended = self.members.as_ref().and_then(Members::lease_ends).filter(|end| now >= *end);
-        if let Some(ending) = &self.base.ending {
-            // Until now there was time to let what runs before `stop` end in peace.
-            if lease_ended.is_some() && ending.stop.is_some() {
-                self.base.hasten(now);
-            }
-            return;
-        }
-        let mut why = None;
+        self.mind_lease(now);
         match &mut self.duty {
-            Duty::Primary(primary) => why = primary.look_at_the_clock(now, &self.base),
+            _ if self.base.ending.is_some() => {}
+            Duty::Primary(primary) => {
+                let why = primary.look_at_the_clock(now, &self.base);
+                why.into_iter().for_each(|why| self.give_up(now, why));
+            }
             Duty::Watchdog(watchdog) => watchdog.on_timer(now, &mut self.base, self.members.as_ref()),
             Duty::Secondary(_) | Duty::Init => {}
         }
-        if let (Some(end), Duty::Primary(_)) = (lease_ended, &self.duty) {
+    }
+
+    /// Hands the lease to the guardian: the one place where votes become the right to run. A primary whose lease is over gives up its role.
+    fn mind_lease(&mut self, now: Instant) {
+        let Some(members) = &mut self.members else { return };
+        if matches!(self.duty, Duty::Secondary(_)) && self.base.state == State::Stopped {
+            members.let_go();
+        }
+        self.base.guardian.set_permit(members.permit());
+        if let (Some(end), Duty::Primary(_), None) = (self.base.guardian.expired(now), &self.duty, &self.base.ending) {
             let (epoch, late) = (self.epoch(), now.since(end));
             self.base.event(Event::LeaseLost { epoch, late });
-            self.base.in_haste = true;
             self.give_up(now, GiveUp::LeaseLost { late });
-            // The end has its whole budget from here on, whatever else runs.
-            self.base.hasten(now);
-        } else if let (Some(_), Duty::Secondary(_)) = (lease_ended, &self.duty) {
-            // The primary's worker before it died, and what it has left running is not known to be stopped yet.
-            if let Some(members) = &mut self.members {
-                members.let_go();
-            }
-            if self.base.state != State::Stopped && !self.base.is_calling(Hook::Stop) {
-                self.base.in_haste = true;
-                self.base.stop_now(now, "the lease under which it ran is over");
-            }
-            self.base.hasten(now);
-        } else if let Some(why) = why {
-            self.give_up(now, why);
         }
+        self.base.guard(|guardian| guardian.look_at_the_clock(now));
     }
 
     fn finish_turn(&mut self, now: Instant) -> Vec<Action> {

@@ -14,6 +14,7 @@ use crate::daemon::action::Action;
 use crate::daemon::ids::WorkerId;
 use crate::event::{Event, GiveUp, RoleReason, WorkerFault, WorkerNext};
 use crate::failures::Failure;
+use crate::guardian::{LAST_STOP_PAUSE, LAST_STOP_TRIES};
 use crate::hooks::{KILL_GRACE, SignalName, TERM_GRACE};
 use crate::lease::FOR_EVER;
 use crate::lease::rules::{Rule, is_off};
@@ -23,7 +24,6 @@ use crate::rest::REST_BEATS;
 use crate::time::{Duration, Instant};
 use crate::types::{Role, State};
 use crate::worker::assignment::{Assignment, LeasePart};
-use crate::worker::base::{LAST_STOP_PAUSE, LAST_STOP_TRIES};
 use crate::worker::order::Order;
 use crate::worker::report::Farewell;
 

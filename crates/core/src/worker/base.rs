@@ -10,7 +10,8 @@ use super::report::{Farewell, Report};
 use crate::config::Resource;
 use crate::event::Event;
 use crate::failures::Failures;
-use crate::hooks::{Exit, Finished, Hook, HookQueue, KILL_GRACE, Limits, Outcome, Reason, TERM_GRACE};
+use crate::guardian::Guardian;
+use crate::hooks::{Exit, Finished, Hook, KILL_GRACE, Outcome, Reason, TERM_GRACE};
 use crate::lateness::Lateness;
 use crate::pause::Flag;
 use crate::rate_limit::RateLimit;
@@ -20,21 +21,13 @@ use crate::worker::spacing::Spacing;
 use crate::worker::to_daemon::ToDaemon;
 use crate::worker::watch::Watch;
 
-/// A worker that ends calls `stop` at most this often when it fails: after that somebody must look.
-pub(crate) const LAST_STOP_TRIES: u32 = 3;
-/// Between these calls it waits so long: what is short for a moment (processes, memory) may be there again.
-pub(crate) const LAST_STOP_PAUSE: Duration = Duration::from_secs(1);
-
-/// A call whose time is over as it begins would have to be looked at before it has begun.
-const LEAST_BUDGET: Duration = Duration::from_millis(1);
-
 /// What the roles share.
 #[derive(Debug)]
 pub(crate) struct Base {
     pub(crate) resource: Resource,
     pub(crate) state: State,
     pub(crate) attempts: u32,
-    pub(super) hooks: HookQueue,
+    pub(super) guardian: Guardian,
     /// Hooks that are over, and what they mean not yet decided.
     pub(super) finished: VecDeque<Finished>,
     /// What the last `status` came to: the same trouble is told once, not at every heartbeat.
@@ -65,8 +58,6 @@ pub(crate) struct Base {
     pub(super) secures_until: Option<Instant>,
     /// A `stop` has failed or was never carried out, so the pause does not count.
     pub(crate) must_stop: bool,
-    /// The resource must end at once: its lease is over, or `stop` has failed.
-    pub(super) in_haste: bool,
     pub(super) next_link: u64,
     pub(super) reported: Option<Report>,
     /// The next report is due even if it says nothing new: it is the worker's sign of life.
@@ -117,20 +108,9 @@ impl Base {
         self.last_status.is_some()
     }
 
-    /// How long the end may take when the lease is over: what the voters have promised, which may be less than what the configuration says by now.
-    pub(crate) fn set_last_budget(&mut self, promised: Duration) {
-        let promised = promised.max(LEAST_BUDGET);
-        let mut resource = self.resource.clone();
-        match &mut resource.kill_timeout {
-            Some(kill) => *kill = promised,
-            None => resource.stop_timeout = promised,
-        }
-        self.hooks.set_limits(Limits::of(&resource));
-    }
-
     /// Whether a call of this kind runs or waits.
     pub(crate) fn is_calling(&self, hook: Hook) -> bool {
-        self.hooks.has(hook)
+        self.guardian.hooks().has(hook)
     }
 
     /// Something is under way whose end will tell more.
@@ -140,7 +120,7 @@ impl Base {
 
     pub(crate) fn set_state(&mut self, new: State) {
         if new == State::Stopped {
-            self.in_haste = false;
+            self.guardian.note_stopped();
         }
         if self.state != new {
             let old = core::mem::replace(&mut self.state, new);
@@ -164,18 +144,9 @@ pub(super) enum EndMode {
 
 #[derive(Debug)]
 pub(super) struct Ending {
-    pub(super) since: Instant,
     pub(super) farewell: Farewell,
     pub(super) mode: EndMode,
     pub(super) reason: Reason,
-    /// The `stop` that is under way, counted from 1; `None` when there is nothing (more) to stop.
-    pub(super) stop: Option<u32>,
-    /// When `stop` is tried again.
-    pub(super) stop_again_at: Option<Instant>,
-    /// The lease is over, and it was ended for that whatever was being asked.
-    pub(super) is_hastened: bool,
-    /// It could not be stopped in time. That has been told, and what is configured for it done; it is tried all the same.
-    pub(super) has_failed: bool,
     /// Set when connections are closed and the script has been asked to take note: how long it may take at most.
     pub(super) goodbye_until: Option<Instant>,
 }

@@ -1,15 +1,15 @@
-//! Calls of the script: what is asked for, what a call that has ended means, and the last `stop` of all.
+//! What the roles ask of the guardian, and what is told of its work.
 
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
-use super::base::{LAST_STOP_PAUSE, LAST_STOP_TRIES, answer_of};
-use super::{Action, Base, Ending, MAX_STATUSES};
+use super::base::answer_of;
+use super::{Action, Base, MAX_STATUSES};
 use crate::config::StopFailure;
 use crate::event::Event;
 use crate::failures::{said_by_parts, why_not_ready};
-use crate::hooks::{Exit, Finished, Hook, HookAction, HookQueue, Reason};
-use crate::lease::rules::{Rule, is_off};
+use crate::guardian::{Deed, Guardian};
+use crate::hooks::{Exit, Finished, Hook, HookAction, Reason};
 use crate::time::Instant;
 use crate::types::State;
 
@@ -20,20 +20,14 @@ impl Base {
             Hook::Role { .. } => self.resource.exec.minds_roles(),
             _ => !hook.is_notice() || self.resource.exec.hears_notices(),
         };
-        if !is_heard {
-            return;
+        if is_heard {
+            self.guard(|guardian| guardian.run(now, hook, reason.into()));
         }
-        self.queue(|hooks, out| hooks.push(now, hook, reason, out));
     }
 
     /// Stops the resource, whatever hook runs.
     pub(crate) fn stop_now(&mut self, now: Instant, reason: impl Into<Reason>) {
-        // One more try does not make it look well.
-        if !self.ending.as_ref().is_some_and(|ending| ending.has_failed) {
-            self.set_state(State::Stopping);
-        }
-        let hook = if self.in_haste && self.knows_kill() { Hook::Kill } else { Hook::Stop };
-        self.queue(|hooks, out| hooks.push_urgent_stop(now, hook, reason, out));
+        self.guard(|guardian| guardian.stop(now, reason.into()));
     }
 
     /// What was watched is not as it was: `status` tells what has become of it, unless a call is under way that is followed by one.
@@ -44,77 +38,47 @@ impl Base {
         }
     }
 
-    pub(super) const fn knows_kill(&self) -> bool {
-        self.resource.kill_timeout.is_some()
-    }
-
-    /// The lease is over: what waits to end the resource waits no longer than it must, and a `stop` that takes its time makes way for a `kill`.
-    pub(super) fn hasten(&mut self, now: Instant) {
-        if self.is_slow() {
-            self.in_haste = true;
-            self.stop_now(now, "the lease is over");
-        }
-        self.queue(|hooks, out| hooks.make_way_for_stop(now, out));
-    }
-
-    /// A `stop` runs or waits where a `kill` would be quicker.
-    pub(super) fn is_slow(&self) -> bool {
-        self.knows_kill() && !is_off(Rule::KillAtEnd) && self.hooks.has(Hook::Stop) && !self.hooks.has(Hook::Kill)
-    }
-
-    /// The resource is being ended in haste: who follows would have to begin that anew, and may not come in time.
-    pub(super) fn is_vital(&self) -> bool {
-        self.in_haste && self.hooks.has(Hook::Stop)
-    }
-
-    /// Whether nothing that could be ended stands in the way of the end.
-    pub(super) fn has_made_way(&self) -> bool {
-        let is_due = |ending: &Ending| ending.stop.is_some() && !ending.is_hastened && !self.hooks.has(Hook::Stop);
-        self.ending.as_ref().is_some_and(|ending| !is_due(ending)) && self.hooks.has_made_way() && !self.is_slow()
-    }
-
-    /// Nobody else runs the script.
-    pub(super) fn go_on(&mut self, now: Instant) {
-        self.queue(|hooks, out| hooks.go_on(now, out));
-    }
-
     /// Ends a hook that nobody waits for any more.
     pub(super) fn kill_running(&mut self) {
-        let running = self.hooks.running();
+        let running = self.guardian.hooks().running();
         self.out.extend(running.map(Action::KillHook));
     }
 
     pub(super) fn hook_exited(&mut self, now: Instant, id: u64, exit: Exit, output: Vec<String>) {
         self.output = output;
-        self.queue(|hooks, out| hooks.on_exit(now, id, exit, out));
+        self.guard(|guardian| guardian.on_exit(now, id, exit));
         // A call that had been given up is no news any more.
         self.output.clear();
     }
 
-    pub(super) fn hooks_on_timer(&mut self, now: Instant) {
-        self.queue(|hooks, out| hooks.on_timer(now, out));
+    /// Turns to the guardian, and does what that wants done.
+    pub(super) fn guard(&mut self, turn: impl FnOnce(&mut Guardian)) {
+        turn(&mut self.guardian);
+        for deed in self.guardian.take_deeds() {
+            match deed {
+                Deed::Hook(action) => self.on_hook_action(action),
+                Deed::Stopping => self.set_state(State::Stopping),
+                Deed::Closed => self.set_state(State::Stopped),
+                Deed::Failed { is_news } => self.stop_has_failed(is_news),
+            }
+        }
     }
 
-    /// Turns to the queue of hooks, and does what that wants done.
-    fn queue(&mut self, turn: impl FnOnce(&mut HookQueue, &mut Vec<HookAction>)) {
-        let mut actions = Vec::new();
-        turn(&mut self.hooks, &mut actions);
-        for action in actions {
-            match action {
-                HookAction::Run(call) => {
-                    if call.hook == Hook::Start || call.hook.ends() {
-                        self.watch.end();
-                    }
-                    self.act(Action::RunHook(call));
+    fn on_hook_action(&mut self, action: HookAction) {
+        match action {
+            HookAction::Run(call) => {
+                if call.hook == Hook::Start || call.hook.ends() {
+                    self.watch.end();
                 }
-                HookAction::Terminate(id) => self.act(Action::TerminateHook(id)),
-                HookAction::Kill(id) => self.act(Action::KillHook(id)),
-                HookAction::Slow(hook) => {
-                    self.event(Event::HookSlow { hook, running_for: crate::hooks::REPORT_AFTER });
-                }
-                HookAction::Dropped(hook) => self.event(Event::HookDropped(hook)),
-                HookAction::Finished(finished) => self.note_finished(finished),
+                self.act(Action::RunHook(call));
             }
+            HookAction::Terminate(id) => self.act(Action::TerminateHook(id)),
+            HookAction::Kill(id) => self.act(Action::KillHook(id)),
+            HookAction::Slow(hook) => {
+                self.event(Event::HookSlow { hook, running_for: crate::hooks::REPORT_AFTER });
+            }
+            HookAction::Dropped(hook) => self.event(Event::HookDropped(hook)),
+            HookAction::Finished(finished) => self.note_finished(finished),
         }
     }
 
@@ -151,42 +115,10 @@ impl Base {
         }
     }
 
-    /// A `stop` that fails is checked with `status` and tried again, but not for ever: this worker has to end.
-    pub(super) fn on_finished_while_ending(&mut self, now: Instant, finished: &Finished) {
-        let Some(Ending { stop: Some(tries), stop_again_at, .. }) = &mut self.ending else { return };
-        let stopped = match finished.hook {
-            Hook::Stop | Hook::Kill if !finished.outcome.is_success() => {
-                // The next try asks nobody.
-                self.in_haste = true;
-                self.call(now, Hook::Status, "stop has failed");
-                return;
-            }
-            Hook::Stop | Hook::Kill => true,
-            // It was cut short for that.
-            Hook::Status if self.hooks.has(Hook::Stop) => return,
-            Hook::Status => answer_of(&finished.outcome) == State::Stopped,
-            Hook::Start | Hook::Connect | Hook::Disconnect | Hook::Complain | Hook::Role { .. } => return,
-        };
-        if !stopped && *tries < LAST_STOP_TRIES {
-            *tries += 1;
-            *stop_again_at = Some(now + LAST_STOP_PAUSE);
-            return;
-        }
-        if let Some(ending) = &mut self.ending {
-            ending.stop = None;
-        }
-        self.queue(|hooks, out| hooks.release_notices(now, out));
-        if stopped {
-            self.set_state(State::Stopped);
-        } else {
-            self.stop_has_failed();
-        }
-    }
-
     /// The resource may run here when another node starts it. Does what the administrator wants done about that, once.
-    pub(super) fn stop_has_failed(&mut self) {
+    fn stop_has_failed(&mut self, is_news: bool) {
         self.set_state(State::Failed);
-        if self.ending.as_mut().is_none_or(|ending| core::mem::replace(&mut ending.has_failed, true)) {
+        if !is_news {
             return;
         }
         self.event(Event::MayStillRun);

@@ -2,7 +2,6 @@
 
 use alloc::string::{String, ToString};
 
-use super::base::LAST_STOP_PAUSE;
 use super::{Action, Duty, EndMode, Ending, Farewell, Worker};
 use crate::event::{Event, GiveUp};
 use crate::hooks::{Hook, Reason};
@@ -17,14 +16,6 @@ use crate::worker::to_daemon::ToDaemon;
 const LEAST_ANSWER_TIME: Duration = Duration::from_secs(1);
 
 impl Worker {
-    /// When the votes are about to be free, and another node may start what this one should have stopped by then.
-    pub(super) fn budget_ends(&self) -> Option<Instant> {
-        let ending = self.base.ending.as_ref().filter(|ending| ending.stop.is_some() && !ending.has_failed)?;
-        let members = self.members.as_ref()?;
-        // After this process was frozen past the end of its lease it is too late already, but `stop` may well work.
-        Some(members.lease_ends()?.max(ending.since) + members.promised())
-    }
-
     /// Decides, before this worker ends, whether what runs goes on without it: only what a majority keeps its votes for, because nobody else
     /// can start that; and what a secondary has found running while it was paused.
     pub(super) fn leave_running(&mut self, now: Instant) {
@@ -65,19 +56,17 @@ impl Worker {
     pub(super) fn secures_votes(&mut self, now: Instant) -> bool {
         let Some(until) = self.base.secures_until else { return false };
         // The pause may be over meanwhile, and the lease with it.
-        let until = self.members.as_ref().and_then(Members::lease_ends).map_or(until, |ends| ends.min(until));
-        let is_kept = self.members.as_ref().is_some_and(Members::is_kept) || is_off(Rule::KeptMajority);
-        if !is_kept && now < until {
+        let is_open = self.base.guardian.is_open();
+        let is_kept = is_open && (self.members.as_ref().is_some_and(Members::is_kept) || is_off(Rule::KeptMajority));
+        if is_open && !is_kept && now < until {
             return true;
         }
         self.base.secures_until = None;
         self.base.leaves_running = is_kept;
         self.tell_left_running(false);
-        if let Some(ending) = self.base.ending.as_mut().filter(|_| !is_kept) {
-            ending.stop = Some(1);
+        if let Some(ending) = self.base.ending.as_ref().filter(|_| !is_kept) {
             let reason = ending.reason.clone();
-            self.base.hooks.hold_notices();
-            self.base.stop_now(now, reason);
+            self.base.guard(|guardian| guardian.close(now, reason));
         }
         false
     }
@@ -140,17 +129,7 @@ impl Worker {
     pub(super) fn end(&mut self, now: Instant, farewell: Farewell, reason: impl Into<Reason>, mode: EndMode) {
         let reason = reason.into();
         let begins = self.base.ending.is_none();
-        let fresh = Ending {
-            since: now,
-            farewell,
-            mode,
-            reason: reason.clone(),
-            stop: None,
-            stop_again_at: None,
-            is_hastened: false,
-            has_failed: false,
-            goodbye_until: None,
-        };
+        let fresh = Ending { farewell, mode, reason: reason.clone(), goodbye_until: None };
         let ending = self.base.ending.get_or_insert(fresh);
         let is_more_urgent = mode > ending.mode;
         ending.mode = ending.mode.max(mode);
@@ -162,16 +141,13 @@ impl Worker {
             }
             Duty::Watchdog(_) | Duty::Init => false,
         };
-        if must_stop && ending.stop.is_none() && !self.base.leaves_running {
-            ending.stop = Some(1);
-            ending.goodbye_until = None;
-            self.base.hooks.hold_notices();
+        if must_stop && !self.base.leaves_running {
             if is_off(Rule::StopThenRelease)
                 && let Some(members) = &mut self.members
             {
                 members.release_at_end(&mut self.base, None);
             }
-            self.base.stop_now(now, reason);
+            self.base.guard(|guardian| guardian.close(now, reason));
         }
         if let Duty::Primary(primary) = &mut self.duty
             && let Some(originals) = primary.originals()
@@ -180,39 +156,14 @@ impl Worker {
         }
     }
 
-    /// When a `stop` that has failed is tried again: after a pause, but no later than the lease ends under which it runs.
-    pub(super) fn stop_again_at(&self) -> Option<Instant> {
-        let at = self.base.ending.as_ref()?.stop_again_at?;
-        let end = self.members.as_ref().and_then(Members::lease_ends);
-        Some(end.filter(|end| *end + LAST_STOP_PAUSE > at).map_or(at, |end| end.min(at)))
-    }
-
     /// What is left to do at the end, as soon as the resource is stopped.
     pub(super) fn continue_ending(&mut self, now: Instant) {
-        if self.budget_ends().is_some_and(|end| now >= end) {
-            self.base.stop_has_failed();
-        }
         if self.secures_votes(now) {
             return;
         }
-        let is_time = self.stop_again_at().is_some_and(|at| now >= at);
         let Some(ending) = &mut self.base.ending else { return };
-        if ending.stop.is_some() {
-            if ending.stop_again_at.take_if(|_| is_time).is_some() {
-                let reason = ending.reason.clone();
-                self.base.stop_now(now, reason);
-            }
-            // What was to be told before `stop` may have begun only now.
-            if self.members.as_ref().and_then(Members::lease_ends).is_some_and(|end| now >= end) {
-                // After a `stop` that has failed `status` may be under way, which takes its time.
-                let ending = self.base.ending.as_mut();
-                let is_due = ending.is_some_and(|ending| !core::mem::replace(&mut ending.is_hastened, true));
-                if is_due && !self.base.hooks.has(Hook::Stop) {
-                    self.base.in_haste = true;
-                    self.base.stop_now(now, "the lease is over");
-                }
-                self.base.hasten(now);
-            }
+        if self.base.guardian.is_ending() {
+            ending.goodbye_until = None;
             return;
         }
         let patience = match ending.mode {
@@ -244,13 +195,13 @@ impl Worker {
                 Duty::Watchdog(_) | Duty::Init => {}
             }
         }
-        let is_vital = self.base.is_vital();
+        let is_vital = self.base.guardian.is_vital();
         let Some(ending) = &mut self.base.ending else { return };
         // It may have become urgent meanwhile.
         ending.goodbye_until =
             ending.goodbye_until.map(|until| patience.map_or(until, |patience| until.min(now + patience)));
         let out_of_patience = !is_vital && ending.goodbye_until.is_some_and(|until| now >= until);
-        if self.base.hooks.is_idle() || out_of_patience {
+        if self.base.guardian.hooks().is_idle() || out_of_patience {
             let farewell = ending.farewell.clone();
             self.base.kill_running();
             self.base.act(Action::Exit(farewell));

@@ -11,6 +11,7 @@ use alloc::vec::Vec;
 
 use crate::config::{Address, Resource};
 use crate::fence::is_pair;
+use crate::guardian::Permit;
 use crate::hooks::Hook;
 use crate::lease::claim::Claim;
 use crate::lease::rules::{Rule, is_off};
@@ -209,20 +210,19 @@ impl Members {
 
     /// When the lease ends that is held here, or that the worker before held; `None`: nothing may run.
     pub(crate) fn lease_ends(&self) -> Option<Instant> {
-        if is_off(Rule::StopAtEnd) {
-            return None;
-        }
         let keep_until = self.keep_until.filter(|_| !is_off(Rule::KeepUntil));
         // A secondary that has won has started nothing yet.
         self.claim.until().filter(|_| self.role == Role::Primary).or(keep_until)
     }
 
-    /// How long the end of what runs may take when the lease is over: what the voters have promised.
-    pub(crate) fn promised(&self) -> Duration {
-        self.promised.filter(|_| self.claim.epoch().is_none()).unwrap_or(self.claim.terms().stop)
+    /// What the votes come to, for the guardian.
+    pub(crate) fn permit(&self) -> Option<Permit> {
+        let epoch = self.claim.epoch().filter(|_| self.role == Role::Primary);
+        let budget = self.promised.filter(|_| epoch.is_none()).unwrap_or(self.claim.terms().stop);
+        Some(Permit { epoch, until: self.lease_ends()?, budget })
     }
 
-    /// What the worker before has left running is being stopped.
+    /// What the worker before has left running has been stopped.
     pub(crate) const fn let_go(&mut self) {
         self.keep_until = None;
     }

@@ -7,7 +7,7 @@ use super::order::Order;
 use super::report::Farewell;
 use super::{Duty, Rest, Worker};
 use crate::config::Resource;
-use crate::hooks::{Hook, Limits, Outcome};
+use crate::hooks::{Hook, Outcome};
 use crate::lease::{GivenBack, Verdict};
 use crate::pause::{Flag, Pause};
 use crate::rest::Duties;
@@ -69,7 +69,7 @@ impl Worker {
             (Order::Rest { .. }, _) => self.rest_as_offered(now),
             (Order::Wake { status, .. }, _) => {
                 self.base.last_status = status.map(Outcome::Ended).or(self.base.last_status.take());
-                self.base.go_on(now);
+                self.base.guard(|guardian| guardian.go_on(now));
             }
             (
                 Order::Polled
@@ -98,15 +98,12 @@ impl Worker {
 
     /// Settings that are in force from now on.
     fn reconfigure(&mut self, now: Instant, resource: Resource) {
-        self.base.hooks.set_limits(Limits::of(&resource));
+        self.base.guardian.reconfigure(&resource);
         let old = core::mem::replace(&mut self.base.resource, resource);
         // By a shorter heartbeat it may be due already.
         self.base.report_due = now;
         if let Some(members) = &mut self.members {
             members.reconfigure(now, &mut self.base, &old);
-            // Voters wait no longer than they have promised, whatever the file says by now.
-            let budget = members.promised().min(self.base.resource.last_budget());
-            self.base.set_last_budget(budget);
         }
         match &mut self.duty {
             Duty::Primary(primary) => primary.reconfigure(now, &mut self.base, &old),

@@ -177,7 +177,7 @@ impl Primary {
 
     /// What runs here, started by whomever, though this node has not got the lease, may run elsewhere as well.
     fn stop_without_lease(&mut self, now: Instant, base: &mut Base, members: Option<&Members>) {
-        let is_let = members.is_none_or(|members| members.lease_ends().is_some());
+        let is_let = members.is_none() || base.guardian.permit().is_some();
         if is_let || base.state == State::Stopped {
             base.must_stop = false;
         }
@@ -188,7 +188,9 @@ impl Primary {
         self.stopped_without = Some(now);
         self.wants_start = false;
         // An earlier worker has run it under a lease that may be over at any moment.
-        base.in_haste |= base.must_stop;
+        if base.must_stop {
+            base.guardian.hurry();
+        }
         base.event(Event::RunsWithoutLease);
         base.stop_now(now, "it runs without the lease");
     }
@@ -382,9 +384,7 @@ impl Primary {
         let wait = match members {
             _ if base.is_paused() => Some(base.flag.pause().to_string()),
             None => self.originals.as_ref().and_then(|originals| originals.why_not_start(now, base)),
-            Some(members) if !members.claim().holds(now) && !is_off(Rule::StartInside) => {
-                Some(members.why_no_lease(None))
-            }
+            Some(members) if !base.guardian.may_start(now) => Some(members.why_no_lease(None)),
             Some(members) => self.others_may_run(now, base, members),
         };
         match wait {

@@ -78,7 +78,7 @@ impl Worker {
         self.members.iter_mut().for_each(|members| members.wake(now));
         self.base.report_due = now;
         if !is_told {
-            self.base.hooks.hold(now + self.base.heartbeat() / rest::HOLD_PARTS);
+            self.base.guardian.hold(now + self.base.heartbeat() / rest::HOLD_PARTS);
             self.base.tell(ToDaemon::Woke);
         }
         for (_, link, why) in core::mem::take(&mut self.unheard) {
@@ -114,7 +114,7 @@ impl Worker {
     pub(super) fn duties(&self, now: Instant) -> Option<Duties> {
         let is_calm = self.base.ending.is_none() && !self.base.is_paused() && !self.base.must_stop;
         let is_calm = is_calm && self.waits.is_none() && self.hands_over.is_none();
-        if !is_calm || !self.base.hooks.is_clear() || !self.base.finished.is_empty() {
+        if !is_calm || !self.base.guardian.hooks().is_clear() || !self.base.finished.is_empty() {
             return None;
         }
         let heartbeat = self.base.heartbeat();

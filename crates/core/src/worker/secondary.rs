@@ -110,9 +110,9 @@ impl Secondary {
             base.set_state(found);
             base.set_state(State::Stopping);
         }
-        if base.must_stop && base.knows_kill() {
+        if base.must_stop && base.resource.kill_timeout.is_some() {
             // The lease under which it runs is renewed by nobody, and may be over at any moment.
-            base.in_haste = true;
+            base.guardian.hurry();
             return base.stop_now(now, "it runs under a lease that nobody renews");
         }
         base.call(now, Hook::Stop, "a secondary does not run the resource");

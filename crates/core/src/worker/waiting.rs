@@ -4,6 +4,7 @@ use alloc::string::ToString as _;
 
 use super::{Action, EndMode, Farewell, Worker};
 use crate::event::Event;
+use crate::guardian::Permit;
 use crate::hooks::Hook;
 use crate::succession::{Succession, Waiting, patience};
 use crate::time::Instant;
@@ -92,9 +93,9 @@ impl Worker {
     /// Whoever comes must know until when what runs may go on.
     fn tell_waiting(&mut self) {
         let Some(members) = &self.members else { return };
-        let Some(until) = members.lease_ends() else { return };
+        let Some(Permit { until, budget, .. }) = members.permit() else { return };
         let program = self.base.resource.exec.to_string();
-        let waiting = Waiting { until, is_forced: members.claim().is_forced(), budget: members.promised(), program };
+        let waiting = Waiting { until, is_forced: members.claim().is_forced(), budget, program };
         if let Some(waits) = self.waits.as_mut().filter(|waits| waits.told.as_ref() != Some(&waiting)) {
             waits.told = Some(waiting.clone());
             self.base.act(Action::Await(Some(waiting)));

@@ -187,7 +187,6 @@ impl Members {
 
     /// The verdict of a voter: of another node, or of this one.
     pub(crate) fn on_verdict(&mut self, now: Instant, base: &mut Base, node: &str, verdict: &Verdict) {
-        let epoch = self.claim.epoch();
         match &verdict.refused {
             Some(why) if self.candidacy.is_some() => _ = self.refusals.insert(node.to_string(), (why.clone(), now)),
             _ => _ = self.refusals.remove(node),
@@ -211,9 +210,6 @@ impl Members {
             }
             Outcome::New => self.ask_all(now, base, true),
             Outcome::Lost(hope) => self.lose_round(now, base, hope),
-        }
-        if self.claim.epoch().is_some() && epoch != self.claim.epoch() {
-            base.set_last_budget(self.claim.terms().stop);
         }
     }
 }

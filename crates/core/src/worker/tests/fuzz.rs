@@ -258,7 +258,11 @@ impl Fuzz {
         }
         let base = &self.worker.base;
         assert!(base.finished.is_empty() && base.out.is_empty());
-        assert!(base.hooks.len() <= MAX_WAITING + 2 * MAX_LEFT_OVER_FOR_STOP, "{}", base.hooks.len());
+        assert!(
+            base.guardian.hooks().len() <= MAX_WAITING + 2 * MAX_LEFT_OVER_FOR_STOP,
+            "{}",
+            base.guardian.hooks().len()
+        );
     }
 
     /// Told to end, and with nothing from outside but ends of hooks that obey signals, it comes to its end.
