@@ -12,6 +12,11 @@ use core::ffi::CStr;
 
 use super::CONTROL_LIMIT;
 
+/// Names are short, and there are a dozen in each heartbeat: none takes an allocation.
+type Name = compact_str::CompactString;
+/// A heartbeat, or the answer to one, has no more.
+const USUAL_PAIRS: usize = 16;
+
 /// type: u8, namesize: u8, dsize: u32.
 const PAIR_HEADER_SIZE: usize = 6;
 /// Name and value are padded to a multiple of this, each by itself.
@@ -70,12 +75,12 @@ pub enum Fault {
 /// Named values in their order. Holds only what the wire can carry, so that `decode(encode(list)) == list`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct List {
-    pairs: Vec<(String, Value)>,
+    pairs: Vec<(Name, Value)>,
 }
 
 /// The pairs of a list, or of a part of one, by their names. Each name is looked for from the first pair on.
 #[derive(Clone, Copy, Debug)]
-pub struct Fields<'a>(&'a [(String, Value)]);
+pub struct Fields<'a>(&'a [(Name, Value)]);
 
 impl List {
     /// An empty list.
@@ -118,7 +123,7 @@ impl List {
     /// What is said of several things in turn: the pairs from the name `field0` on, from `field1` on and so forth, each up to the next, for
     /// as long as the numbers go on. In one pass, however many there are.
     pub fn parts(&self, field: &str) -> impl Iterator<Item = Fields<'_>> {
-        let from = move |pairs: &[(String, Value)], number: usize| {
+        let from = move |pairs: &[(Name, Value)], number: usize| {
             let name = format!("{field}{number}");
             pairs.iter().position(|(known, _)| *known == name)
         };
@@ -162,7 +167,10 @@ impl List {
     #[must_use]
     pub fn with(mut self, name: &str, value: Value) -> Self {
         if sizes(name, &value).is_some() {
-            self.pairs.push((name.to_owned(), value));
+            if self.pairs.is_empty() {
+                self.pairs.reserve(USUAL_PAIRS);
+            }
+            self.pairs.push((Name::new(name), value));
         }
         self
     }
@@ -239,7 +247,7 @@ fn encode_pair(out: &mut Vec<u8>, name: &str, value: &Value) {
 }
 
 /// Takes one pair off the front of `input`. No size that the sender states is believed before the bytes are there.
-fn decode_pair(input: &mut &[u8]) -> Result<(String, Value), Fault> {
+fn decode_pair(input: &mut &[u8]) -> Result<(Name, Value), Fault> {
     let (&[kind, name_size, ref value_size @ ..], rest) =
         input.split_first_chunk::<PAIR_HEADER_SIZE>().ok_or(Fault::Truncated)?;
     *input = rest;
@@ -263,8 +271,8 @@ fn take_padded<'a>(input: &mut &'a [u8], size: usize) -> Result<&'a [u8], Fault>
 }
 
 /// A text with its terminating NUL, and with no other.
-fn text(bytes: &[u8]) -> Option<String> {
-    Some(CStr::from_bytes_with_nul(bytes).ok()?.to_str().ok()?.to_owned())
+fn text<'a, T: From<&'a str>>(bytes: &'a [u8]) -> Option<T> {
+    Some(CStr::from_bytes_with_nul(bytes).ok()?.to_str().ok()?.into())
 }
 
 fn number<T, const N: usize>(kind: u8, bytes: &[u8], from: fn([u8; N]) -> T) -> Result<T, Fault> {

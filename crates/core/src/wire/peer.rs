@@ -304,9 +304,10 @@ impl Said {
 
 /// `None` when there are none.
 fn shared(list: &List) -> Option<Shared> {
+    // Only the first beat of a connection has any.
+    list.str("setting0")?;
     let text = |field: &str, at: usize| list.str(&format!("{field}{at}")).map(ToOwned::to_owned);
-    let mut pairs = (0..MAX_SHARED).map_while(|at| text("setting", at).zip(text("value", at))).peekable();
-    pairs.peek()?;
+    let pairs = (0..MAX_SHARED).map_while(|at| text("setting", at).zip(text("value", at)));
     Some(Shared::told(pairs)).filter(|shared| shared.iter().next().is_some())
 }
 
