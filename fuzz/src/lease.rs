@@ -405,6 +405,7 @@ impl Nodes {
                 WorkerAction::FenceMyself
                 | WorkerAction::Watch { .. }
                 | WorkerAction::Await(_)
+                | WorkerAction::Bequeath(_)
                 | WorkerAction::Reboot => {}
                 other => panic!("{other:?} with the lease"),
             }

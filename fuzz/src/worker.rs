@@ -327,6 +327,7 @@ impl World {
                 | Action::Tell(ToDaemon::Alive)
                 | Action::Tell(ToDaemon::Woke)
                 | Action::Await(_)
+                | Action::Bequeath(_)
                 | Action::Reboot => panic!("{action:?} among originals"),
                 Action::TerminateHook(id) => {
                     assert!(self.processes.contains_key(&id), "TERM for a hook that has ended")

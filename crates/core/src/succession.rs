@@ -6,6 +6,7 @@ use alloc::string::{String, ToString as _};
 use alloc::vec::Vec;
 
 use crate::config::Program;
+use crate::lease::{Grant, Voters};
 use crate::names::Names;
 use crate::pause::PauseRecord;
 use crate::time::{Duration, Instant};
@@ -27,6 +28,16 @@ pub struct Waiting {
     pub budget: Duration,
     /// What runs the resource, in the words of the configuration. Later versions compare it with theirs, so the words stay as they are.
     pub program: String,
+}
+
+/// The lease that a primary leaves to the next worker, which renews it: no new votes are needed, and no disk. It is left at the very end, by a worker
+/// that has not given it back and never will: an epoch that was released is never taken up again.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Bequest {
+    /// The lease.
+    pub grant: Grant,
+    /// The digest of the voters that carry it.
+    pub voters: u64,
 }
 
 /// What a daemon finds when it starts.
@@ -79,5 +90,18 @@ impl Assignment {
         part.keep_until = waiting.lease();
         part.promised = Some(waiting.budget);
         Succession::GoesOn
+    }
+
+    /// The worker before this one is gone. `was_killed`: it has not ended in order, and no daemon has seen that.
+    pub fn follow(&mut self, was_killed: bool, bequest: Option<Bequest>) {
+        let Some(part) = &mut self.lease else { return };
+        // Its lease may be over at any moment. The record of the vote tells the same, unless that is lost.
+        part.must_stop |= was_killed && part.keep_until.is_none() && part.pause.paused.is_none();
+        // Only from the worker that was seen to wait: what an older one has left may be of another boot, with another clock.
+        let has_met = part.promised.is_some() && !part.force;
+        if let Some(left) = bequest.filter(|left| has_met && left.voters == Voters::of(&self.resource).digest()) {
+            (part.grant, part.keep_until, part.promised) =
+                (Some(left.grant), Some(left.grant.until), Some(left.grant.terms.stop));
+        }
     }
 }

@@ -396,6 +396,10 @@ impl Supervisor {
             {
                 self.lease_until = lease.runs_until.or(self.lease_until.filter(|until| *until != FOR_EVER));
             }
+            if report.state == State::Stopped && !self.latest.acts_as_primary {
+                // A worker that dies gives nothing back. The next primary here would take that lease for its own, and give up because it is over.
+                self.lease_until = None;
+            }
             if let Some(lease) = &report.lease {
                 self.peers.mind_voters(cx, &self.settings, lease);
                 self.notice.on_report(lease);

@@ -4,13 +4,13 @@
 use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::fs::{self, File};
-use std::io;
+use std::io::{self, Read as _};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use hastmon_core::lease::FOR_EVER;
-use hastmon_core::succession::{Succession, Waiting};
+use hastmon_core::lease::{FOR_EVER, Grant, Terms};
+use hastmon_core::succession::{Bequest, Succession, Waiting};
 use hastmon_core::time::Instant;
 use rustix::fs::OFlags;
 
@@ -32,6 +32,10 @@ const PROGRAM_AT: u64 = 2 * ANSWER_AT;
 /// Longer than any list of parts that a configuration may have.
 const MOST_BYTES: usize = 1024 * 1024;
 
+/// The only line of a second file, which outlives the primary: this, the epoch, the end of the lease, its length, the time for the end, and the voters.
+const LEAVES: &str = "hastmon leaves 1";
+/// More than that line takes.
+const BEQUEST_BYTES: u64 = 256;
 /// The primary looks so often whether the next worker is there.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 /// A worker notices within a millisecond that its daemon is gone, and on a busy machine within this time. A daemon that starts waits no longer for one
@@ -121,6 +125,29 @@ pub(crate) fn read(lock: &Path) -> Option<Waiting> {
     let is_forced = until == FORCED;
     let until = if is_forced { FOR_EVER } else { Instant::from_nanos(until.parse().ok()?) };
     Some(Waiting { until, is_forced, budget, program: String::from_utf8(program.to_vec()).ok()? })
+}
+
+/// Leaves the lease for the next worker. To be called while the lock is held.
+pub(crate) fn bequeath(lock: &Path, Bequest { grant: Grant { epoch, until, terms }, voters }: Bequest) {
+    let (until, lease, stop) = (until.as_nanos(), terms.lease.as_nanos(), terms.stop.as_nanos());
+    let line = format!("{LEAVES} {epoch} {until} {lease} {stop} {voters}\n");
+    let file = open_own(&beside(lock, "lease"), OFlags::WRONLY | OFlags::CREATE | OFlags::TRUNC);
+    if let Err(error) = file.map_err(io::Error::from).and_then(|file| file.write_all_at(line.as_bytes(), 0)) {
+        log::warn!("cannot leave the lease beside {}: {error}; the next worker asks for a new one", lock.display());
+    }
+}
+
+/// The lease that the worker before has left; nobody else gets it. To be called while the lock is held.
+pub(crate) fn inherit(lock: &Path) -> Option<Bequest> {
+    let path = beside(lock, "lease");
+    let file = open_own(&path, OFlags::RDONLY).ok()?;
+    fs::remove_file(&path).ok()?;
+    let text = io::read_to_string(file.take(BEQUEST_BYTES)).ok()?;
+    let words = text.strip_prefix(LEAVES)?.strip_prefix(' ')?.strip_suffix('\n')?.split(' ');
+    let numbers: Vec<u64> = words.map(|word| word.parse().ok()).collect::<Option<_>>()?;
+    let [epoch, until, lease, stop, voters] = numbers.try_into().ok()?;
+    let terms = Terms { lease: Duration::from_nanos(lease), stop: Duration::from_nanos(stop) };
+    Some(Bequest { grant: Grant { epoch, until: Instant::from_nanos(until), terms }, voters })
 }
 
 /// The primaries that wait for this daemon, by resource. `locks`: those of all its resources.
@@ -219,5 +246,21 @@ mod tests {
         assert_eq!(find(locks().into_iter()).await, BTreeMap::new());
         let _held = Pidfile::acquire(&lock).unwrap();
         assert_eq!(find(locks().into_iter()).await.keys().collect::<Vec<_>>(), ["web"]);
+    }
+
+    #[test]
+    fn a_lease_is_inherited_once_and_only_as_a_whole() {
+        let dir = tempfile::tempdir().unwrap();
+        let lock = dir.path().join("pid.web");
+        let terms = Terms { lease: Duration::from_secs(3), stop: Duration::from_millis(250) };
+        let left = Bequest { grant: Grant { epoch: 7, until: Instant::from_nanos(99), terms }, voters: u64::MAX };
+        bequeath(&lock, left);
+        let text = fs::read_to_string(beside(&lock, "lease")).unwrap();
+        assert_eq!(text, "hastmon leaves 1 7 99 3000000000 250000000 18446744073709551615\n");
+        assert_eq!([inherit(&lock), inherit(&lock)], [Some(left), None]);
+        for length in 0..text.len() {
+            fs::write(beside(&lock, "lease"), &text[..length]).unwrap();
+            assert_eq!(inherit(&lock), None);
+        }
     }
 }

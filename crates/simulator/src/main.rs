@@ -5,7 +5,7 @@
 //! seed, so that a run can be replayed.
 //!
 //! - [`cluster`]: a configuration, and from it a [`world::World`];
-//! - [`world`]: the loop, and what faults do to processes; [`kernel::faults`]: what can go wrong; [`storm`], with [`forgetful`]: random
+//! - [`world`]: the loop, and what faults do to processes; [`kernel::faults`]: what can go wrong; [`storm`], with [`forgetful`] and [`restarts`]: random
 //!   plans of it for the lease, `plans` for protocol 0, in tests;
 //! - [`daemon_process`], [`beginner`], [`worker_process`]: the shells around the state machines, as in the program;
 //! - [`kernel`]: what is around the processes: hosts, their disks and scripts, the network;
@@ -25,6 +25,7 @@ mod kernel;
 mod plans;
 mod process;
 mod proof;
+mod restarts;
 mod rng;
 mod storm;
 mod trace;
@@ -47,6 +48,8 @@ mod lines_tests;
 mod notice_tests;
 #[cfg(test)]
 mod reunion_tests;
+#[cfg(test)]
+mod succession_tests;
 
 use std::collections::hash_map::RandomState;
 use std::hash::BuildHasher;

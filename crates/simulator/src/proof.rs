@@ -39,6 +39,8 @@ const FORGETFUL_STORMS: u64 = 40;
 const UNWATCHED_STORMS: u64 = 30;
 /// And in so many a node starts with another file than the others.
 const STORMS_OF_FILES: u64 = 30;
+/// In so many daemons are replaced all the time.
+const STORMS_OF_RESTARTS: u64 = 20;
 /// In so many there is a fence script, ...
 const FENCED_STORMS: u64 = 30;
 /// ... in so many of these nothing starts before it has done its work, ...
@@ -107,12 +109,17 @@ fn random_nodes(seed: u64, rng: &mut Rng) -> (Vec<Node>, Vec<usize>) {
     (nodes, spare)
 }
 
+/// Chance of its own for a kind of faults that so many of a hundred storms have: the others stay as they are.
+fn apart(seed: u64, percent: u64) -> Option<Rng> {
+    let mut rng = Rng::new(seed);
+    rng.percent(percent).then_some(rng)
+}
+
 /// A random cluster: two or three nodes that can run the resource, one or two watchdogs, perhaps one that joins later.
 fn random_storm(seed: u64, weather: Weather) -> Storm {
     let mut rng = Rng::new(seed ^ 0x5eed_1ea5e);
     let (mut nodes, mut spare) = random_nodes(seed, &mut rng);
-    let mut apart = Rng::new(seed ^ 0x0ff5_0ff5);
-    let mut fences = apart.percent(FENCED_STORMS).then_some(apart);
+    let mut fences = apart(seed ^ 0x0ff5_0ff5, FENCED_STORMS);
     if fences.as_mut().is_some_and(|rng| rng.percent(PAIRS)) {
         nodes.truncate(2);
         spare.clear();
@@ -148,15 +155,6 @@ fn random_storm(seed: u64, weather: Weather) -> Storm {
     let retimes = rng.percent(50);
     let slack = Slack::new(&mut rng, if retimes { last_budget * 3 / 4 } else { last_budget });
     let voters = (0..cluster.nodes.len()).filter(|at| !spare.contains(at)).map(HostId).collect();
-    let mut apart = Rng::new(seed ^ 0x9a05_e5ee);
-    let pauses = apart.percent(PAUSED_STORMS).then_some(apart);
-    let mut apart = Rng::new(seed ^ 0x7a59_c07d);
-    let crowds = apart.percent(CROWDED_STORMS).then_some(apart);
-    let mut apart = Rng::new(seed ^ 0xf039_e77e);
-    let forgets = apart.percent(FORGETFUL_STORMS).then_some(apart);
-    let mut apart = Rng::new(seed ^ 0xf11e_5000);
-    let files = apart.percent(STORMS_OF_FILES).then_some(apart);
-    let edition = 0;
     let mut storm = Storm {
         rng,
         weather,
@@ -164,13 +162,14 @@ fn random_storm(seed: u64, weather: Weather) -> Storm {
         runners,
         slack,
         retimes,
-        edition,
+        edition: 0,
         voters,
-        pauses,
-        crowds,
-        forgets,
-        files,
+        pauses: apart(seed ^ 0x9a05_e5ee, PAUSED_STORMS),
+        crowds: apart(seed ^ 0x7a59_c07d, CROWDED_STORMS),
+        forgets: apart(seed ^ 0xf039_e77e, FORGETFUL_STORMS),
+        files: apart(seed ^ 0xf11e_5000, STORMS_OF_FILES),
         fences,
+        restarts: apart(seed ^ 0x2e57_a275, STORMS_OF_RESTARTS),
     };
     storm.cluster.mood = storm.usual();
     storm

@@ -11,6 +11,7 @@ use crate::forgetful;
 use crate::kernel::faults::{Fault, Weather, Whom};
 use crate::kernel::ids::HostId;
 use crate::kernel::scripts::{Behaviour, Mood};
+use crate::restarts;
 use crate::rng::Rng;
 use crate::world::World;
 
@@ -59,6 +60,8 @@ pub(crate) struct Storm {
     pub(crate) files: Option<Rng>,
     /// There is a fence script, which is slow at times, or fails; chosen apart as well.
     pub(crate) fences: Option<Rng>,
+    /// Daemons are replaced, several at once; chosen apart as well.
+    pub(crate) restarts: Option<Rng>,
 }
 
 impl Storm {
@@ -73,7 +76,13 @@ impl Storm {
             let forgets = self.forgets.iter_mut();
             let forgets: Vec<_> =
                 forgets.flat_map(|rng| forgetful::next(rng, self.weather, &self.cluster, &self.voters)).collect();
-            let apart = self.maintenance(world).into_iter().chain(self.crowd()).chain(forgets);
+            let restarts = self.restarts.as_mut().map(|rng| restarts::next(rng, self.cluster.heartbeat, &self.voters));
+            let apart = self
+                .maintenance(world)
+                .into_iter()
+                .chain(self.crowd())
+                .chain(forgets)
+                .chain(restarts.unwrap_or_default());
             for (after, fault) in apart.chain(self.wrong_file()).chain(self.fence_moods()).collect::<Vec<_>>() {
                 world.at(world.now() + after, fault);
             }

@@ -401,6 +401,7 @@ impl WorkerProcess {
                 // Scripts alone run here, which nobody can watch.
                 Action::Watch { .. } => {}
                 Action::Await(waiting) => kernel.host_mut(self.host).waiting = waiting,
+                Action::Bequeath(bequest) => kernel.host_mut(self.host).bequest = Some(bequest),
                 Action::Event(event) => kernel.tell(self.host, &self.who, || event.to_string()),
                 Action::Exit(farewell) => return Some(farewell),
             }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use hastmon_core::config::Config;
+use hastmon_core::lease::Voters;
 use hastmon_core::lease::record::Record;
 use hastmon_core::pause::PauseRecord;
 use hastmon_core::supervisor::WorkerExit;
@@ -247,6 +248,9 @@ impl World {
         let host = self.kernel.host_mut(process.host());
         if host.lock.take_if(|holder| *holder == pid).is_some() {
             host.waiting = None;
+            let is_alone =
+                matches!(&process, Process::Worker(worker) if worker.daemon.is_none() || worker.daemon != host.daemon);
+            host.is_lock_left = is_alone && !matches!(exit, WorkerExit::Farewell(_));
         }
         match process {
             Process::Daemon(daemon) => {
@@ -310,6 +314,7 @@ impl World {
             Fault::SetMood(host, mood) => self.kernel.host_mut(host).mood = *mood,
             Fault::NoProcesses(host, none) => self.kernel.host_mut(host).no_processes_left = none,
             Fault::DiskFails(host, fails) => self.kernel.host_mut(host).disk.fails = fails,
+            Fault::DiskFull(host, is_full) => self.kernel.host_mut(host).disk.is_full = is_full,
             Fault::DiskDamaged(host) => self.kernel.host_mut(host).disk.is_damaged = true,
             Fault::LoseRecords(host) => self.replace_records(host, (None, None)),
             Fault::OldRecords(host) => {
@@ -449,6 +454,7 @@ impl World {
                 let is_kept = self.kernel.host(*host).disk.record.as_ref().is_some_and(|record| record.kept);
                 return is_kept || !self.others_have_voted(*host) || self.have_voters_changed();
             }
+            Fault::DiskDamaged(host) => return self.is_far_ahead(*host),
             Fault::Voters(..) | Fault::TryVoters(..) => {
                 return self.faults.contains_key("lost records") && !self.have_voters_changed();
             }
@@ -464,6 +470,14 @@ impl World {
             // One that has not begun yet cannot be told from one that stands still.
             _ => paused || !daemon || (matches!(fault, Fault::Freeze(..)) && busy && !worker),
         }
+    }
+
+    /// The file of a host is two changes or more from the voters on some disk. Its record alone keeps it from voting with a majority that has no node in
+    /// common with one of those.
+    fn is_far_ahead(&self, host: HostId) -> bool {
+        let file = Voters::of(&self.kernel.host(host).config.resources[0]);
+        let mut records = self.kernel.hosts.iter().filter_map(|host| host.disk.record.as_ref());
+        records.any(|record| record.voters.difference(&file).len() > 1)
     }
 
     fn have_voters_changed(&self) -> bool {
@@ -609,6 +623,7 @@ impl World {
             self.kernel.host_mut(*host).lateness = LATENESS;
             self.kernel.host_mut(*host).clock.slew_ppm = 0;
             self.kernel.host_mut(*host).disk.fails = false;
+            self.kernel.host_mut(*host).disk.is_full = false;
             self.kernel.host_mut(*host).disk.slow = Duration::ZERO;
             if !off.contains(host) {
                 self.boot(*host);
@@ -650,6 +665,15 @@ impl World {
         }
         self.run_for(beat);
         hosts.iter().for_each(|host| self.apply(Fault::Operator(*host, roles[host.0])));
+    }
+
+    /// Cuts a host off from all others.
+    #[cfg(test)]
+    pub(crate) fn isolate(&mut self, host: HostId) {
+        for other in (0..self.kernel.hosts.len()).map(HostId).filter(|other| *other != host) {
+            self.apply(Fault::Cut(host, other));
+            self.apply(Fault::Cut(other, host));
+        }
     }
 
     #[cfg(test)]

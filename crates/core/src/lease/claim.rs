@@ -264,6 +264,12 @@ impl Claim {
         self.phase = Phase::Holding { epoch: grant.epoch, until: grant.until, raise: self.raise_for_terms() };
     }
 
+    /// The lease as another process may take it over; `None` where there is more to know of it than a grant says.
+    pub fn grant(&self) -> Option<Grant> {
+        let Phase::Holding { epoch, until, raise: None } = self.phase else { return None };
+        (!self.keeps && self.kept.is_empty()).then_some(Grant { epoch, until, terms: self.terms })
+    }
+
     /// Holds without votes, because an operator answers for it. Nobody has agreed to its epoch, so another one is asked for from here on;
     /// the lease ends when that has been won and lost again.
     pub fn force(&mut self) {

@@ -112,8 +112,9 @@ impl Supervisor {
         let may_run = last.as_ref().is_some_and(|report| report.state == State::Failed);
         let failures = last.map_or(Vec::new(), |report| report.failures);
         let wanted = self.wanted_by.take().is_some();
-        if matches!(exit, WorkerExit::Farewell(_)) && !self.is_paused() && self.runs_for_ever() {
-            // It has stopped what the votes were kept for.
+        let is_over = self.lease_until.is_some_and(|until| cx.now >= until && !may_run);
+        if matches!(exit, WorkerExit::Farewell(_)) && (is_over || (!self.is_paused() && self.runs_for_ever())) {
+            // It has stopped what the votes were given for.
             self.lease_until = None;
         }
         let ended_as_told = matches!(self.worker, Process::Ending { .. });
@@ -318,6 +319,8 @@ impl Supervisor {
                 self.left_running = Some(self.latest.exec.clone());
                 // No votes are kept for what a primary was to stop: a pause that has come since changes nothing about that.
                 self.must_stop |= self.told == Role::Primary && self.role != Role::Primary;
+                // It may have been the only one to know of a lease from before the start of this daemon.
+                self.must_stop |= self.lease_until.is_none() && !self.is_paused() && !self.runs_by_force();
             }
             WorkerExit::Code(_) | WorkerExit::Signal(_) => {}
         }

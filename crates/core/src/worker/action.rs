@@ -7,7 +7,7 @@ use crate::config::Address;
 use crate::event::Event;
 use crate::hooks::Call;
 use crate::originals::action::OriginalAction;
-use crate::succession::Waiting;
+use crate::succession::{Bequest, Waiting};
 use crate::wire::peer::Said;
 
 /// What a worker's process shall do.
@@ -41,6 +41,8 @@ pub enum Action {
     Original(OriginalAction),
     /// The main daemon is gone: this is for the next one to find; `None`: nothing any more.
     Await(Option<Waiting>),
+    /// Leave the lease where the next worker finds it. [`Exit`](Self::Exit) follows at once.
+    Bequeath(Bequest),
     /// Tell the administrator.
     Event(Event),
     /// All is done: tell the main daemon and end the process.

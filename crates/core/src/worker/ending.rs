@@ -204,6 +204,7 @@ impl Worker {
         if self.base.guardian.hooks().is_idle() || out_of_patience {
             let farewell = ending.farewell.clone();
             self.base.kill_running();
+            self.bequeath();
             self.base.act(Action::Exit(farewell));
         }
     }

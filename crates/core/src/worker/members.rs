@@ -69,6 +69,8 @@ pub(crate) struct Members {
     keep_until: Option<Instant>,
     /// How long the end may take then, when that is not what the terms say.
     promised: Option<Duration>,
+    /// The lease is that of the worker before, and has not been renewed here yet.
+    is_inherited: bool,
     /// What an earlier worker has left running is not known to be stopped: the votes that it had must stay bound.
     may_run: bool,
     /// What is to be given back when that is stopped.
@@ -141,13 +143,16 @@ impl Members {
         }
         claim.note_epoch(part.highest);
         let list = Member::all(resource).collect();
+        let is_inherited = claim.epoch().is_some() && part.promised.is_some();
+        let keep_until = part.keep_until.filter(|_| !is_inherited);
         let mut members = Self {
             began: now,
             role,
             claim,
-            keep_until: part.keep_until,
+            keep_until,
+            is_inherited,
             promised: part.promised,
-            may_run: part.keep_until.is_some() && !is_off(Rule::KeepVotes),
+            may_run: keep_until.is_some() && !is_off(Rule::KeepVotes),
             withheld: None,
             list,
             next_beat: now,
@@ -277,6 +282,11 @@ impl Members {
                 self.beat_all(now, base);
             }
             self.call_missing(base);
+        }
+        self.is_inherited &= self.claim.grant().is_some() && self.claim.votes(now) < self.claim.voters().majority();
+        if self.is_inherited {
+            // Nodes that are started again at the same time are back in a moment.
+            self.next_beat = self.next_beat.min(now + base.heartbeat() / candidate::HASTE_PARTS);
         }
         if self.waits_for_a_stop(now, base) {
             self.next_beat = self.next_beat.min(now + base.heartbeat() / STEP_PARTS);

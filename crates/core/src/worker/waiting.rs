@@ -6,7 +6,7 @@ use super::{Action, EndMode, Farewell, Worker};
 use crate::event::Event;
 use crate::guardian::Permit;
 use crate::hooks::Hook;
-use crate::succession::{Succession, Waiting, patience};
+use crate::succession::{Bequest, Succession, Waiting, patience};
 use crate::time::Instant;
 use crate::worker::Duty;
 use crate::worker::to_daemon::ToDaemon;
@@ -99,6 +99,16 @@ impl Worker {
         if let Some(waits) = self.waits.as_mut().filter(|waits| waits.told.as_ref() != Some(&waiting)) {
             waits.told = Some(waiting.clone());
             self.base.act(Action::Await(Some(waiting)));
+        }
+    }
+
+    /// At the very end: what goes on keeps its lease.
+    pub(super) fn bequeath(&mut self) {
+        let goes_on = self.base.leaves_running && self.base.guardian.is_open() && matches!(self.duty, Duty::Primary(_));
+        if let Some(claim) = self.members.as_ref().filter(|_| goes_on).map(|members| members.claim())
+            && let Some(grant) = claim.grant()
+        {
+            self.base.act(Action::Bequeath(Bequest { grant, voters: claim.voters().digest() }));
         }
     }
 

@@ -192,8 +192,13 @@ async fn wait_for_predecessor(channel: &Channel, setup: &mut Setup) -> Option<(O
     let mut told = None;
     let (mut has_taken_over, mut is_alone, mut last_order) = (false, false, None);
     for number in 0.. {
+        // A worker that ends in order removes it.
+        let is_left = setup.lock.exists();
         match Pidfile::acquire(&setup.lock) {
-            Ok(lock) => return Some((Some(lock), last_order)),
+            Ok(lock) => {
+                setup.assignment.follow(is_left, succession::inherit(&setup.lock));
+                return Some((Some(lock), last_order));
+            }
             Err(PidfileError::Held { pid, .. }) => {
                 if let Some(waiting) = succession::read(&setup.lock) {
                     let next = setup.assignment.succeed(&waiting);
@@ -443,6 +448,9 @@ impl Hands {
                 Action::Reboot => script::reboot(&resource.name),
                 Action::Await(Some(waiting)) => self.wait_for_daemon(&waiting),
                 Action::Await(None) => self.meeting = None,
+                Action::Bequeath(lease) => {
+                    self.files.lock().into_iter().for_each(|lock| succession::bequeath(lock, lease))
+                }
                 Action::Event(event) => {
                     log_event(Some(&resource.name), &event);
                     match self.files.lock() {

@@ -66,7 +66,7 @@ impl Kernel {
         let Some(at) = disk.writes.iter().position(|write| (write.0, write.1) == (pid, id)) else { return };
         let Some((_, _, what)) = disk.writes.remove(at) else { return };
         let is_pause = matches!(what, OnDisk::Pause(_));
-        let result = if disk.fails {
+        let result = if disk.fails || disk.is_full {
             Err("input/output error".to_string())
         } else {
             disk.take(what);
@@ -88,7 +88,7 @@ impl Kernel {
         let (gone, stay): (Vec<_>, Vec<_>) =
             disk.writes.drain(..).partition(|write| pid.is_none_or(|pid| write.0 == pid));
         disk.writes.extend(stay);
-        if !disk.fails {
+        if !disk.fails && !disk.is_full {
             gone.into_iter().take(done).for_each(|(_, _, what)| disk.take(what));
         }
     }

@@ -46,6 +46,8 @@ pub(crate) enum Fault {
     NoProcesses(HostId, bool),
     /// The disk neither takes nor gives anything, or does again.
     DiskFails(HostId, bool),
+    /// It takes nothing, or does again.
+    DiskFull(HostId, bool),
     /// What is added to the time that each access to the disk takes, at most.
     DiskSlow(HostId, Duration),
     /// What is on the disk makes no sense from now on, until something is written.
@@ -98,6 +100,7 @@ impl Fault {
             Self::SetMood(_, mood) => (**mood != Mood::good()).then_some("slow or bad scripts"),
             Self::NoProcesses(_, none) => none.then_some("hosts out of processes"),
             Self::DiskFails(_, fails) => fails.then_some("failing disks"),
+            Self::DiskFull(_, is_full) => is_full.then_some("full disks"),
             Self::DiskDamaged(_) => Some("damaged disks"),
             Self::DiskSlow(_, slow) => (!slow.is_zero()).then_some("slow disks"),
             Self::Operator(..) => Some("operators' commands"),

@@ -6,7 +6,7 @@ use std::time::Duration;
 use hastmon_core::config::{Config, DEFAULT_MAX_HOOKS};
 use hastmon_core::lease::record::Record;
 use hastmon_core::pause::PauseRecord;
-use hastmon_core::succession::Waiting;
+use hastmon_core::succession::{Bequest, Waiting};
 use hastmon_core::time::{Instant, look_after};
 
 use crate::agenda::Time;
@@ -36,6 +36,10 @@ pub(crate) struct Host {
     pub(crate) lock: Option<Pid>,
     /// What the worker that has it waits with, when its daemon is gone.
     pub(crate) waiting: Option<Waiting>,
+    /// What the last one that had it has left. A loss of power does not remove it: it may lie on a disk.
+    pub(crate) bequest: Option<Bequest>,
+    /// That one was killed, and had no daemon to remove its lock.
+    pub(crate) is_lock_left: bool,
     /// The resource runs.
     pub(crate) runs: bool,
     pub(crate) mood: Mood,
@@ -58,6 +62,8 @@ pub(crate) struct Disk {
     pub(crate) copy: (Option<Record>, Option<PauseRecord>),
     /// It neither takes nor gives anything.
     pub(crate) fails: bool,
+    /// It gives what it has, and takes nothing.
+    pub(crate) is_full: bool,
     /// What is there makes no sense.
     pub(crate) is_damaged: bool,
     /// What is added to the time that each access takes.
@@ -101,6 +107,8 @@ impl Host {
             daemon: None,
             lock: None,
             waiting: None,
+            bequest: None,
+            is_lock_left: false,
             runs: false,
             mood,
             no_processes_left: false,

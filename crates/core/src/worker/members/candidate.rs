@@ -16,7 +16,7 @@ use crate::worker::to_daemon::ToDaemon;
 /// Who has heard that votes are free asks again after this part of a heartbeat at the earliest: about the time of an answer.
 const LEAST_PAUSE_PARTS: u32 = 256;
 /// A primary that has taken over what runs asks again after this part of a heartbeat.
-const HASTE_PARTS: u32 = 4;
+pub(super) const HASTE_PARTS: u32 = 4;
 /// Steps among which a candidate that has lost chooses at random, so that two of them do not split the votes again and again.
 const RANDOM_STEPS: u32 = 8;
 

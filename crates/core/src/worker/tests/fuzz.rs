@@ -249,6 +249,7 @@ impl Fuzz {
                 | Action::Tell(ToDaemon::Alive)
                 | Action::Tell(ToDaemon::Woke)
                 | Action::Await(_)
+                | Action::Bequeath(_)
                 | Action::Reboot => panic!("{action:?} among originals"),
             }
         }

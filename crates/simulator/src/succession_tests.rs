@@ -1,0 +1,87 @@
+//! From one worker to the next on the same host: daemons that are replaced, and workers that die with something in hand.
+
+use std::time::Duration;
+
+use hastmon_core::types::Role;
+
+use crate::cluster::Cluster;
+use crate::kernel::faults::Fault;
+use crate::kernel::ids::HostId;
+use crate::kernel::scripts::Mood;
+use crate::trace::Detail;
+use crate::world::World;
+
+const A: HostId = HostId(0);
+const B: HostId = HostId(1);
+const W: HostId = HostId(2);
+const BEAT: Duration = Duration::from_secs(1);
+const SEEDS: u64 = 10;
+
+/// It runs on `a`. Its `stop` takes much longer than votes bind; its `kill` takes no time.
+fn running(seed: u64) -> World {
+    let mut cluster = Cluster::three().with_lease();
+    (cluster.kill_timeout, cluster.stop_timeout) = (Some(BEAT), BEAT * 20);
+    cluster.mood = Mood { stop_takes: (BEAT * 15, BEAT * 15), stops_last: true, ..Mood::good() };
+    let mut world = cluster.build(seed, Detail::Story);
+    world.until(BEAT * 9, "it runs on a", |world| world.runs_on(A));
+    let anywhere = world.kernel.rng.between((BEAT * 12, BEAT * 13));
+    world.run_for(anywhere);
+    world
+}
+
+fn epoch(world: &World) -> Option<u64> {
+    world.workers(A).next()?.core.epoch()
+}
+
+#[test]
+fn daemons_that_are_replaced_go_on_with_the_epoch_and_need_no_disk() {
+    for hosts in [&[A][..], &[A, B, W]] {
+        for seed in 0..SEEDS {
+            let mut world = running(seed);
+            let before = epoch(&world).unwrap();
+            [A, B, W].into_iter().for_each(|host| world.apply(Fault::DiskFull(host, true)));
+            for _ in 0..3 {
+                for host in hosts {
+                    world.apply(Fault::KillDaemon(*host));
+                    let away = world.kernel.rng.between((BEAT / 10, BEAT));
+                    world.at(world.now() + away, Fault::StartDaemon(*host));
+                }
+                world.run_for(BEAT * 10);
+            }
+            assert!(world.runs_on(A) && world.has_run_for(BEAT * 40), "{hosts:?}, seed {seed}");
+            assert_eq!(epoch(&world), Some(before), "{hosts:?}, seed {seed}");
+        }
+    }
+}
+
+#[test]
+fn what_a_killed_worker_has_left_is_killed_though_no_record_tells_of_its_lease() {
+    // In the middle of `stop`, and before it.
+    for after in [BEAT * 4, Duration::ZERO] {
+        for seed in 0..SEEDS {
+            let mut world = running(seed);
+            world.apply(Fault::KillDaemon(A));
+            world.apply(Fault::LoseRecords(A));
+            world.run_for(after);
+            world.apply(Fault::KillWorker(A));
+            world.isolate(A);
+            world.apply(Fault::StartDaemon(A));
+            world.until(BEAT * 10, "it runs on b", |world| world.runs_on(B));
+            assert_eq!(world.kernel.exclusion.overlaps, [], "{after:?}, seed {seed}");
+        }
+    }
+}
+
+#[test]
+fn the_lease_of_a_worker_that_died_long_ago_keeps_no_node_from_being_primary() {
+    for seed in 0..SEEDS {
+        let mut world = running(seed);
+        world.isolate(A);
+        world.apply(Fault::KillWorker(A));
+        world.until(BEAT * 10, "it runs on b", |world| world.runs_on(B));
+        world.recover(&[Role::Secondary, Role::Secondary, Role::Watchdog], &[], BEAT);
+        world.run_for(BEAT * 30);
+        world.apply(Fault::Operator(A, Role::Primary));
+        world.until(BEAT * 10, "it is back on a", |world| world.runs_on(A));
+    }
+}
