@@ -16,20 +16,24 @@ const LONG: Duration = Duration::from_secs(2 * 60);
 /// Where enough of them are there, nothing changes by itself any more: another node would have taken it over by then.
 const SHORT: Duration = Duration::from_secs(20);
 
-/// Since when that is so, and whether it has been told.
 #[derive(Debug, Default)]
-pub(super) struct Nowhere(Option<(Instant, bool)>);
+pub(super) struct Nowhere {
+    /// Since when nobody runs it.
+    since: Option<Instant>,
+    /// When to look again; `None` when that has been told.
+    look_at: Option<Instant>,
+}
 
 impl Nowhere {
-    pub(super) fn deadline(&self) -> Option<Instant> {
-        self.0.filter(|(_, is_told)| !is_told).map(|(since, _)| since + LONG)
+    pub(super) const fn deadline(&self) -> Option<Instant> {
+        self.look_at
     }
 }
 
 impl Supervisor {
     /// Whether it has been told that nobody runs it.
     pub(crate) fn runs_nowhere(&self) -> bool {
-        self.nowhere.0.is_some_and(|(_, is_told)| is_told)
+        self.nowhere.since.is_some() && self.nowhere.look_at.is_none()
     }
 
     /// Somebody runs it, or is at it, or it is to run nowhere.
@@ -83,19 +87,18 @@ impl Supervisor {
             self.nowhere = Nowhere::default();
             return;
         }
-        let (since, is_told) = self.nowhere.0.unwrap_or((cx.now, false));
-        self.nowhere.0 = Some((since, is_told));
-        let is_long = self.is_long_nowhere(cx.now, since);
-        if is_told || !is_long {
+        if self.runs_nowhere() {
             return;
         }
-        if let Some(why) = self.why_nowhere(cx.now) {
-            self.nowhere.0 = Some((since, true));
+        let since = *self.nowhere.since.get_or_insert(cx.now);
+        self.nowhere.look_at = if !self.is_long_nowhere(cx.now, since) {
+            Some(since + LONG)
+        } else if let Some(why) = self.why_nowhere(cx.now) {
             self.event(cx, Event::RunsNowhere { span: cx.now.since(since), why });
+            None
         } else {
-            // Asked again at the next heartbeat.
-            self.nowhere.0 = Some((cx.now + self.settings.heartbeat_interval - LONG, false));
-        }
+            Some(cx.now + self.settings.heartbeat_interval)
+        };
     }
 }
 

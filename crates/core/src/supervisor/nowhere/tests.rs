@@ -73,3 +73,13 @@ fn where_an_operator_has_to_take_over_that_is_said_and_again_after_the_next_prim
     assert_eq!(told_in(&mut bench, 600, State::Run, &lease), None);
     assert!(told_in(&mut bench, 600, State::Stopped, &lease).is_some());
 }
+
+#[test]
+fn the_time_that_is_told_is_true_of_a_node_that_was_about_to_take_over() {
+    let mut bench = of(Role::Secondary, "");
+    let lease = LeaseReport { in_reach: 3, voters: 3, ..LeaseReport::default() };
+    assert_eq!(told_in(&mut bench, 30, State::Stopped, &lease), None);
+    let lease = LeaseReport { not_ready: Some("20 s behind".to_string()), ..lease };
+    let told = told_in(&mut bench, 5, State::Stopped, &lease).unwrap();
+    assert!(told.starts_with("nobody has run it for 30.0s"), "{told}");
+}
