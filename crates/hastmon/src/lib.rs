@@ -1,17 +1,13 @@
 //! The shell around `hastmon-core`: sockets, processes, clocks, and the two loops that carry out what the core decides.
 //!
 //! [`daemon`] is the main daemon's loop and [`worker`] that of a worker; both are one `select!` and one `match` over actions.
-//! [`control`] is hastmonctl.
+//! [`ctl`] is hastmonctl.
 
-mod check;
 pub mod checker;
 pub mod cli;
-mod client;
 mod config_file;
-pub mod control;
+pub mod ctl;
 pub mod daemon;
-mod drill;
-mod exec;
 pub mod feeder;
 mod fence;
 mod file_name;
@@ -19,25 +15,16 @@ pub mod forker;
 mod history;
 mod includes;
 mod ipc;
-mod leave;
 mod manual;
 mod net;
 pub mod os;
 pub mod parts;
-mod probe;
-mod replies;
 mod resolver;
 mod script_file;
 mod session;
-mod setup;
-mod shorten;
 mod store;
 mod succession;
 mod text_file;
-mod trial;
-mod upgrade;
-mod view;
-mod watch;
 mod ways;
 pub mod worker;
 

@@ -2,14 +2,14 @@
 
 use std::process::ExitCode;
 
-use hastmon::{cli, control, parts};
+use hastmon::{cli, ctl, parts};
 
 fn main() -> ExitCode {
     if std::env::args_os().next().is_some_and(|title| title == parts::TITLE) {
         return parts::main();
     }
     match cli::parse_ctl(std::env::args_os()) {
-        Ok(args) => control::main(&args),
+        Ok(args) => ctl::main(&args),
         Err(exit) => exit.report(),
     }
 }

@@ -15,20 +15,22 @@ use hastmon_core::wire::request::{ALL_RESOURCES, Request};
 use jiff::tz::TimeZone;
 
 use crate::cli::{self, CtlArgs, CtlCommand, Names, Shell};
-use crate::client::{self, ControlError, ask, ask_within, confirms, control_in_use, done, operator, print, status};
 use crate::config_file::{LoadError, Source, options};
+use crate::ctl::client::{
+    self, ControlError, ask, ask_within, confirms, control_in_use, done, operator, print, status,
+};
+use crate::ctl::probe;
+use crate::ctl::replies::{
+    code_of, no_resource, show_pause_reply, show_role_reply, show_status_reply, show_switchover_reply,
+};
+use crate::ctl::shorten;
+use crate::ctl::view;
+use crate::ctl::watch::Watch;
 use crate::history::reader::Wanted;
 use crate::history::show::{Show, show};
 use crate::history::since;
 use crate::manual;
 use crate::os::{clock, log as log_sink, sysexits};
-use crate::probe;
-use crate::replies::{
-    code_of, no_resource, show_pause_reply, show_role_reply, show_status_reply, show_switchover_reply,
-};
-use crate::shorten;
-use crate::view;
-use crate::watch::Watch;
 
 /// The same of one that reads its configuration, and looks whether the new parts can work: both may hang.
 const RELOAD_TIME: Duration = Duration::from_secs(30);
@@ -71,7 +73,7 @@ fn run(args: &CtlArgs) -> Result<u8, ControlError> {
         CtlCommand::Dump { short: true, output } => shorten_file(args, output.as_deref()),
         CtlCommand::Dump { .. } => done(&Source::new(&args.common)?.load()?.dump()),
         CtlCommand::Setup(wanted) => {
-            let (text, has_errors) = crate::setup::setup(&args.common, wanted.clone())?;
+            let (text, has_errors) = crate::ctl::setup::setup(&args.common, wanted.clone())?;
             print(&text)?;
             Ok(if has_errors { sysexits::CONFIG } else { sysexits::OK })
         }
@@ -81,13 +83,13 @@ fn run(args: &CtlArgs) -> Result<u8, ControlError> {
         CtlCommand::Status { names, json, .. } => show_resources(args, names, *json),
         CtlCommand::Explain { resource } => explain(args, resource),
         CtlCommand::Check { run, json } => {
-            let checked = crate::check::check(&Source::new(&args.common)?, args.control.as_deref(), *run)?;
+            let checked = crate::ctl::check::check(&Source::new(&args.common)?, args.control.as_deref(), *run)?;
             print(&if *json { checked.json() } else { checked.text() })?;
             Ok(if checked.has_errors() { sysexits::CONFIG } else { sysexits::OK })
         }
-        CtlCommand::TestExec { resource, yes } => crate::trial::test_exec(args, resource, *yes),
-        CtlCommand::Upgrade { no_pause } => crate::upgrade::upgrade(args, *no_pause),
-        CtlCommand::Leave { for_service } => crate::leave::leave(args, *for_service),
+        CtlCommand::TestExec { resource, yes } => crate::ctl::trial::test_exec(args, resource, *yes),
+        CtlCommand::Upgrade { no_pause } => crate::ctl::upgrade::upgrade(args, *no_pause),
+        CtlCommand::Leave { for_service } => crate::ctl::leave::leave(args, *for_service),
         CtlCommand::Man { page } => {
             let text = manual::page(page).unwrap_or_default();
             if manual::show(&text)? { Ok(sysexits::OK) } else { done(&text) }
@@ -104,7 +106,7 @@ fn run(args: &CtlArgs) -> Result<u8, ControlError> {
             let reply = ask_within(&control_in_use(args)?, &request, SwitchoverReply::decode, None)?;
             show_switchover_reply(&reply)
         }
-        CtlCommand::Drill(drill) => crate::drill::drill(args, drill),
+        CtlCommand::Drill(drill) => crate::ctl::drill::drill(args, drill),
         CtlCommand::Watch { names, statedir } => watch(args, names, statedir.as_ref()),
         CtlCommand::History(history) => show_history(args, history),
         CtlCommand::Pause { span, names } => {
@@ -298,5 +300,5 @@ fn watch(args: &CtlArgs, names: &[String], statedir: Option<&PathBuf>) -> Result
     };
     let names = names.iter().filter(|name| *name != ALL_RESOURCES).cloned().collect();
     let watch = Watch { names, control, history, has_colours: screen.has_colours };
-    Ok(crate::watch::watch(watch)?)
+    Ok(crate::ctl::watch::watch(watch)?)
 }

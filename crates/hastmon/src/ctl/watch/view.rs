@@ -14,8 +14,8 @@ use ratatui::layout::Rect;
 use ratatui::style::{Color, Style};
 
 use super::model::{Mode, Model, Now, nodes};
+use crate::ctl::view::{Summary, summarize};
 use crate::os::log::format_line;
-use crate::view::{Summary, summarize};
 
 /// Columns that the name of a resource gets at least, and at most.
 const NAME: (u16, u16) = (6, 24);

@@ -18,8 +18,8 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use self::report::{End, Leg, Report, Way, s};
 use crate::cli::{CtlArgs, Drill};
-use crate::client::{ControlError, ask_within, confirms, control_in_use, print, status};
 use crate::config_file::Source;
+use crate::ctl::client::{ControlError, ask_within, confirms, control_in_use, print, status};
 use crate::history::reader::{Reader, Wanted};
 use crate::os::{clock, sysexits};
 
@@ -433,7 +433,7 @@ fn known(args: &CtlArgs, name: &str) -> Option<Known> {
     let resource: &Resource = config.resource(name)?;
     let mut known = Known { limits: Some((resource.stop_timeout, resource.start_timeout)), ..Known::default() };
     let wanted = Wanted { since_ms: None, resource: Some(name.to_string()), level: None };
-    let statedir = crate::client::statedir(args.control.as_deref(), Ok(config)).ok()?;
+    let statedir = crate::ctl::client::statedir(args.control.as_deref(), Ok(config)).ok()?;
     if let Ok(mut reader) = Reader::new(&statedir, wanted, Some(LAST_EVENTS)) {
         let _ = reader.read(&mut |raw, line| {
             if line.kind == "hook_ended"

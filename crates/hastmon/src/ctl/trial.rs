@@ -11,11 +11,11 @@ use hastmon_core::wire::reply::{Entry, Reply, ResourceStatus, StatusReply};
 use tokio::task::{JoinSet, LocalSet};
 
 use crate::cli::CtlArgs;
-use crate::client::{ControlError, print, status};
 use crate::config_file::Source;
+use crate::ctl::client::{ControlError, print, status};
+use crate::ctl::replies::no_resource;
 use crate::net::{Dialer, literal};
 use crate::os::sysexits;
-use crate::replies::no_resource;
 use crate::resolver::Resolver;
 use crate::ways::Call;
 
@@ -50,7 +50,7 @@ pub(crate) fn test_exec(args: &CtlArgs, name: &str, yes: bool) -> Result<u8, Con
         return Ok(sysexits::REFUSED);
     }
     let node = resource.own_name(&config.node).to_string();
-    let report = crate::exec::contract(resource, &node)?;
+    let report = crate::ctl::exec::contract(resource, &node)?;
     print(&report.text)?;
     Ok(if report.breaks == 0 { sysexits::OK } else { sysexits::REFUSED })
 }

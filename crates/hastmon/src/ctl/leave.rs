@@ -9,8 +9,8 @@ use std::time::Duration;
 use hastmon_core::wire::request::Request;
 
 use crate::cli::CtlArgs;
-use crate::client::{ControlError, about, control_path, end_daemon, print};
 use crate::config_file::Source;
+use crate::ctl::client::{ControlError, about, control_path, end_daemon, print};
 use crate::os::sysexits;
 
 /// The daemon writes the last lines of its history before it ends.

@@ -6,9 +6,9 @@ use std::time::Duration;
 use hastmon_core::types::ErrorCode;
 use hastmon_core::wire::reply::{Entry, PauseReply, Reply, ResourceStatus, RoleReply, StatusReply, SwitchoverReply};
 
-use crate::client::{ControlError, print};
+use crate::ctl::client::{ControlError, print};
+use crate::ctl::view;
 use crate::os::{log as log_sink, sysexits};
-use crate::view;
 
 /// Names that are told when one of them may have been meant.
 const MOST_NAMES: usize = 20;

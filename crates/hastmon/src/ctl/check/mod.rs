@@ -23,8 +23,8 @@ use hastmon_core::types::Role;
 use serde_json::{Value, json};
 
 use self::network::Names;
-use crate::client;
 use crate::config_file::{LoadError, Source};
+use crate::ctl::client;
 
 /// The version of what `check --json` prints.
 const SCHEMA: u32 = 1;
@@ -166,7 +166,7 @@ impl Checked {
     fn run_status(&mut self, resource: &Resource, node: &str, places: &Places) {
         let path = resource.exec.scripts().next().and_then(|path| places.path(&resource.name, "exec", path));
         let place = format!("{}{}: {} status", prefix(path), resource.name, resource.exec);
-        match crate::exec::call(resource, node, "status", resource.status_timeout) {
+        match crate::ctl::exec::call(resource, node, "status", resource.status_timeout) {
             Err(error) => self.found.error(format!("{place}: {error}")),
             Ok(ran) if !ran.timed_out && matches!(ran.exit, Exit::Code(0 | 1)) => {}
             Ok(ran) => {

@@ -395,7 +395,7 @@ pub(super) mod tests {
     use hastmon_core::wire::reply::{RemoteStatus, WorkerStatus};
 
     /// So many milliseconds after a start.
-    pub(in crate::watch) fn at(ms: u64) -> Now {
+    pub(in crate::ctl::watch) fn at(ms: u64) -> Now {
         Now { at: Instant::from_nanos(ms * 1_000_000), unix_ms: 1_763_856_000_000 + ms }
     }
 
@@ -411,7 +411,7 @@ pub(super) mod tests {
     }
 
     /// A resource that runs on node a of a, b and w, seen from a.
-    pub(in crate::watch) fn entry(name: &str) -> Entry<ResourceStatus> {
+    pub(in crate::ctl::watch) fn entry(name: &str) -> Entry<ResourceStatus> {
         let detail = Detail {
             node: "a".to_string(),
             protection: Protection::Lease,
@@ -452,7 +452,7 @@ pub(super) mod tests {
     }
 
     /// A resource that nobody runs, seen from a secondary that cannot take over.
-    pub(in crate::watch) fn stopped(name: &str) -> Entry<ResourceStatus> {
+    pub(in crate::ctl::watch) fn stopped(name: &str) -> Entry<ResourceStatus> {
         let mut entry = entry(name);
         let status = entry.outcome.as_mut().unwrap();
         status.role = Role::Secondary;
@@ -466,7 +466,7 @@ pub(super) mod tests {
         entry
     }
 
-    pub(in crate::watch) fn event(resource: Option<&str>, level: &str, text: &str) -> Event {
+    pub(in crate::ctl::watch) fn event(resource: Option<&str>, level: &str, text: &str) -> Event {
         Event {
             unix_ms: at(0).unix_ms,
             resource: resource.map(str::to_string),
@@ -476,14 +476,14 @@ pub(super) mod tests {
     }
 
     /// A model that has had this answer.
-    pub(in crate::watch) fn answered(entries: Vec<Entry<ResourceStatus>>) -> Model {
+    pub(in crate::ctl::watch) fn answered(entries: Vec<Entry<ResourceStatus>>) -> Model {
         let mut model = Model::new(at(0), Vec::new());
         model.on_asked(at(0));
         assert_eq!(model.on(at(0), Input::Answer(Ok(entries))), None);
         model
     }
 
-    pub(in crate::watch) fn press(model: &mut Model, keys: &[Key]) -> Option<Do> {
+    pub(in crate::ctl::watch) fn press(model: &mut Model, keys: &[Key]) -> Option<Do> {
         keys.iter().fold(None, |_, key| model.on(at(0), Input::Key(*key)))
     }
 

@@ -2,7 +2,7 @@
 
 use hastmon_core::wire::reply::{Entry, ResourceStatus};
 
-use crate::view;
+use crate::ctl::view;
 
 /// What is said, and with which exit code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -55,7 +55,7 @@ mod tests {
     use hastmon_core::types::State;
 
     use super::*;
-    use crate::view::tests::entry;
+    use crate::ctl::view::tests::entry;
 
     #[test]
     fn the_gravest_trouble_decides() {

@@ -13,10 +13,10 @@ use hastmon_core::config::{self, NodeName};
 use zeroize::Zeroizing;
 
 use crate::cli::{Common, Member, Setup};
-use crate::client::ControlError;
 use crate::config_file::{LoadError, Source};
+use crate::ctl::client::ControlError;
+use crate::ctl::upgrade::service::SYSTEMD;
 use crate::os::host;
-use crate::upgrade::service::SYSTEMD;
 
 /// The letters of a secret: 64, so that each is worth 6 bits.
 const LETTERS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
@@ -58,7 +58,7 @@ pub(crate) fn setup(common: &Common, mut wanted: Setup) -> Result<(String, bool)
     }
     write(&path, &text)?;
     let common = Common { config: Some(path.clone()), node: Some(node.as_str().to_string()), ..common.clone() };
-    let checked = crate::check::check(&Source::new(&common)?, None, false)?;
+    let checked = crate::ctl::check::check(&Source::new(&common)?, None, false)?;
     let has_systemd = Path::new(SYSTEMD).exists();
     let text = next_steps(&path, &wanted, members().find(is_here), has_systemd) + &checked.complaints();
     Ok((text, checked.has_errors()))

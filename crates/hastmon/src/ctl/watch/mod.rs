@@ -23,7 +23,7 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use self::model::{Command, Do, Event, Input, Model, Now};
 use self::terminal::Terminal;
 use self::view::Look;
-use crate::client::status;
+use crate::ctl::client::status;
 use crate::history::reader::{Reader, Wanted};
 use crate::os::{clock, sysexits};
 

@@ -7,8 +7,8 @@ use std::path::Path;
 
 use hastmon_core::config::{self, Files, NotShort, Short};
 
-use crate::client::ControlError;
 use crate::config_file::LoadError;
+use crate::ctl::client::ControlError;
 
 /// The short form of a configuration, with its secrets, and a word for whoever expected another one.
 ///

@@ -16,9 +16,9 @@ use hastmon_core::wire::request::{Request, Via};
 
 use crate::cli::CtlArgs;
 use crate::config_file::{LoadError, Source};
+use crate::ctl::upgrade::service::how_to_start;
 use crate::history::since;
 use crate::os::{clock, sysexits};
-use crate::upgrade::service::how_to_start;
 
 /// A daemon that has not answered after this time is stuck: it never waits for anything itself.
 const ANSWER_TIME: Duration = Duration::from_secs(10);

@@ -14,10 +14,11 @@ use hastmon_core::wire::reply::{AboutReply, Entry, ResourceStatus};
 
 use super::{Seen, VERSION, next, refuse, restart, service};
 use crate::cli::{self, DaemonArgs};
-use crate::client::{ControlError, about, done, print};
 use crate::config_file::quoted;
+use crate::ctl::client::{ControlError, about, done, print};
+use crate::ctl::leave;
 use crate::os::sysexits;
-use crate::{leave, store};
+use crate::store;
 
 /// What the kernel adds to the path of a program whose file has been replaced or removed.
 const REPLACED: &[u8] = b" (deleted)";

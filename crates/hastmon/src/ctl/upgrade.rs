@@ -15,8 +15,8 @@ use hastmon_core::wire::request::{ALL_RESOURCES, Request};
 
 use self::service::Service;
 use crate::cli::CtlArgs;
-use crate::client::{ControlError, about, ask_within, control_path, done, operator, print, status};
 use crate::config_file::{Source, options};
+use crate::ctl::client::{ControlError, about, ask_within, control_path, done, operator, print, status};
 use crate::os::{clock, sysexits};
 use crate::store::used_by;
 
@@ -70,7 +70,7 @@ impl Seen {
 /// `no_pause`: nothing is done where that takes a pause.
 pub(crate) fn upgrade(args: &CtlArgs, no_pause: bool) -> Result<u8, ControlError> {
     let source = Source::new(&args.common)?;
-    let checked = crate::check::check(&source, args.control.as_deref(), false).inspect_err(|_| {
+    let checked = crate::ctl::check::check(&source, args.control.as_deref(), false).inspect_err(|_| {
         log::error!("Nothing was done, and the daemon goes on: hastmon {VERSION} cannot use the configuration.");
     })?;
     if checked.has_errors() {
