@@ -221,3 +221,32 @@ fn a_witness_that_was_restarted_a_moment_before_delays_no_takeover() {
     assert!(!waits, "{log}");
     lab.assert_never_two();
 }
+
+#[test]
+fn the_next_daemon_goes_on_with_the_lease_and_nobody_writes_a_vote() {
+    let lab = running();
+    let all_vote = || lab.res("a").says("lease").contains("3 of 3 votes");
+    let votes = || ["a", "b", "w"].map(|node| std::fs::read_to_string(lab.state_dir(node).join("vote.res")).unwrap());
+    wait_for("all vote for it", all_vote);
+    let before = (service(&lab), votes());
+    lab.kill("a");
+    lab.start("a");
+    lab.wait_status("a", "primary", "run");
+    wait_for("all vote for it again", all_vote);
+    assert_eq!(votes(), before.1);
+    assert_undisturbed(&lab, before.0);
+}
+
+#[test]
+fn what_is_left_when_daemon_worker_and_record_are_gone_is_killed_and_not_stopped_at_leisure() {
+    let plan = Plan::new(&["a", "b", "w"]).lease().in_resource("kill_timeout 1").on("a", "role_on_start secondary");
+    let lab = plan.loopback();
+    lab.run_standard();
+    let worker = wait_some("there is a worker", || lab.worker("a", PRIMARY));
+    lab.kill("a");
+    process::signal(worker, Signal::KILL);
+    std::fs::remove_file(lab.state_dir("a").join("vote.res")).unwrap();
+    lab.start("a");
+    lab.wait_call("a", "down res", 1);
+    assert_eq!((lab.count("a", "kill res"), lab.count("a", "stop res")), (1, 0));
+}
