@@ -9,7 +9,7 @@
 //!   plans of it for the lease, `plans` for protocol 0, in tests;
 //! - [`daemon_process`], [`beginner`], [`worker_process`]: the shells around the state machines, as in the program;
 //! - [`kernel`]: what is around the processes: hosts, their disks and scripts, the network;
-//! - [`proof`]: many random runs with the lease; `campaign`: the same with protocol 0, in tests;
+//! - [`proof`]: many random runs with the lease; `campaign`: the same with protocol 0, in tests; `traps`: stories for single rules;
 //! - [`kernel::exclusion`]: where the resource runs, and whether ever twice;
 //! - [`agenda`], [`rng`], [`trace`]: time, chance and memory.
 
@@ -29,6 +29,8 @@ mod restarts;
 mod rng;
 mod storm;
 mod trace;
+#[cfg(any(test, feature = "mutations"))]
+mod traps;
 mod worker_process;
 mod world;
 

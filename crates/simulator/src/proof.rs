@@ -211,15 +211,7 @@ pub(crate) fn one(seed: u64, weather: Weather, detail: Detail) -> (World, Outcom
         lives = live(&mut world);
     }
     let exclusion = &world.kernel.exclusion;
-    let mut broken: Vec<String> = exclusion
-        .overlaps
-        .iter()
-        .map(|(from, to)| {
-            let to = to.map_or("the end".to_string(), |to| format!("{:.6}", to.as_secs_f64()));
-            format!("at {:.6}: the resource runs on two hosts until {to}", from.as_secs_f64())
-        })
-        .collect();
-    broken.extend(exclusion.violations.iter().map(|(when, what)| format!("at {:.6}: {what}", when.as_secs_f64())));
+    let mut broken = exclusion.broken();
     if !lives {
         broken.push(format!("since {:.6}: no node runs the resource for good", since.as_secs_f64()));
     }
@@ -427,7 +419,12 @@ fn mutate(plan: &Plan, name: &str) -> ExitCode {
     let of_name = |name: &str| Rule::ALL.into_iter().find(|rule| format!("{rule:?}") == name);
     let named = |names: &str| names.split('+').map(of_name).collect::<Option<Vec<Rule>>>();
     let chosen = match name {
-        "all" => Some(Rule::ALL.map(|rule| vec![rule]).to_vec()),
+        "all" => {
+            // Either of these two keeps a release that comes late from doing harm.
+            let twins = [Rule::OldRelease, Rule::CloseOlder];
+            let others = Rule::ALL.into_iter().filter(|rule| !twins.contains(rule));
+            Some(others.map(|rule| vec![rule]).chain([twins.to_vec()]).collect::<Vec<_>>())
+        }
         names => names.split(',').map(named).collect(),
     };
     let Some(chosen) = chosen else {
@@ -436,6 +433,14 @@ fn mutate(plan: &Plan, name: &str) -> ExitCode {
     };
     for rules in chosen {
         switch_off(&rules);
+        if let Some(off) = crate::traps::spring(rules[0]) {
+            switch_off(&[]);
+            let on = crate::traps::spring(rules[0]).unwrap_or_default();
+            println!("{rules:?} off: in its story: {}", off.first().map_or("NOT FOUND", String::as_str));
+            println!("{rules:?} on: {}", on.first().map_or("nothing", String::as_str));
+            missed += usize::from(off.is_empty() || !on.is_empty());
+            continue;
+        }
         let summary = many(&Plan { mutation: Some(format!("{rules:?}")), ..plan.clone() });
         switch_off(&[]);
         let Some((seed, broken, hours)) = &summary.broken else {

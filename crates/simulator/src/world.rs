@@ -668,7 +668,7 @@ impl World {
     }
 
     /// Cuts a host off from all others.
-    #[cfg(test)]
+    #[cfg(any(test, feature = "mutations"))]
     pub(crate) fn isolate(&mut self, host: HostId) {
         for other in (0..self.kernel.hosts.len()).map(HostId).filter(|other| *other != host) {
             self.apply(Fault::Cut(host, other));

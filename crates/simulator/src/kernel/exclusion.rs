@@ -51,6 +51,18 @@ impl Exclusion {
         self.epoch = epoch;
     }
 
+    /// What was promised and not kept, in words.
+    pub(crate) fn broken(&self) -> Vec<String> {
+        let twice = self.overlaps.iter().map(|(from, to)| {
+            let to = to.map_or("the end".to_string(), |to| format!("{:.6}", to.as_secs_f64()));
+            (*from, format!("the resource runs on two hosts until {to}"))
+        });
+        twice
+            .chain(self.violations.iter().cloned())
+            .map(|(when, what)| format!("at {:.6}: {what}", when.as_secs_f64()))
+            .collect()
+    }
+
     pub(crate) fn running(&self) -> &[HostId] {
         &self.running
     }
