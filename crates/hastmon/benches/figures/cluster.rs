@@ -127,3 +127,11 @@ pub(crate) fn median(mut values: Vec<f64>) -> f64 {
 pub(crate) fn ms_since(start_ns: u64) -> f64 {
     crate::support::time::seconds(now_ns() - start_ns) * 1e3
 }
+
+/// How many resources of a node are like this, as its `status` says. It is asked seldom: that costs it time.
+pub(crate) fn resources(lab: &Lab, node: &str, is_so: impl Fn(&serde_json::Value) -> bool) -> usize {
+    pause(Duration::from_millis(500));
+    let output = lab.ctl(node, &["status", "--json"]);
+    let status: serde_json::Value = serde_json::from_str(&output.stdout).unwrap_or_default();
+    status["resources"].as_array().into_iter().flatten().filter(|resource| is_so(resource)).count()
+}

@@ -4,11 +4,14 @@ use std::fs::{self, OpenOptions};
 use std::io::Write;
 use std::time::Duration;
 
-use crate::cluster::{cheap, hosts, plan, running};
+use rustix::process::Signal;
+
+use crate::cluster::{cheap, hosts, plan, running, status_is_answered};
 use crate::keepalived;
 use crate::run::{Figure, Measurement};
 use crate::support::events::overlaps;
-use crate::support::lab::{Lab, Plan};
+use crate::support::lab::{Lab, Plan, run};
+use crate::support::process;
 use crate::support::time::{now_ns, pause, seconds};
 
 /// For figures that come alone from their laboratory.
@@ -49,11 +52,15 @@ pub(crate) const MEASUREMENTS: &[Measurement] = &[
         host_dies(beats("25ms", "75ms")),
         Some(|_| vec![keepalived::host_dies("0.02")])
     ),
-    alone!("failover: daemon killed, back in 0.1 s: nobody ran", 0.0, daemon_restarted(), None),
+    alone!("failover: daemon killed, back in 0.1 s: nobody ran", 0.0, restarted(&["a"]), None),
+    alone!("failover: the same on all nodes at once", 0.0, restarted(&["a", "b", "w"]), None),
+    alone!("failover: daemon killed: back by itself", 0.1, daemon_comes_back(), None),
+    alone!("failover: daemon stopped: runs elsewhere", 0.1, daemon_ends(|lab| lab.signal("a", Signal::TERM)), None),
+    alone!("failover: daemon and worker killed: runs elsewhere", 4.0, both_killed(), None),
     alone!(
         "failover: daemon dead for good: runs elsewhere",
         4.0,
-        daemon_killed(),
+        daemon_ends(|lab| lab.kill("a")),
         Some(|_| vec![keepalived::daemon_killed()])
     ),
     alone!("failover: switchover, beyond the scripts", 0.1, switchover(), None),
@@ -65,6 +72,7 @@ pub(crate) const MEASUREMENTS: &[Measurement] = &[
     ),
     alone!("failover: resource dies, 100 ms", 0.11, resource_dies(beats("100ms", "300ms")), None),
     alone!("isolated primary: both ran", 0.0, isolated(), Some(|_| vec![keepalived::isolated()])),
+    alone!("frozen primary wakes: both ran", 0.1, frozen(), None),
     alone!("one of two secondaries kept: both ran", 0.0, keeps_one(), None),
     alone!("stop takes 90 %, 2 watchdogs: both ran", 0.0, slow_stop(), None),
 ];
@@ -86,22 +94,22 @@ fn host_dies(plan: Plan) -> f64 {
     seconds(lab.wait_after(start, "b", "up res").saturating_sub(start))
 }
 
-fn daemon_killed() -> f64 {
+fn daemon_ends(end: fn(&Lab)) -> f64 {
     let lab = cluster_of(plan());
     let start = now_ns();
-    lab.kill("a");
+    end(&lab);
     let up = lab.wait_after(start, "b", "up res");
     assert!(lab.wait_after(start, "a", "down res") <= up);
     seconds(up.saturating_sub(start))
 }
 
 /// As a service manager starts it again. Longer than a lease, nobody has noticed.
-fn daemon_restarted() -> f64 {
+fn restarted(nodes: &[&str]) -> f64 {
     let lab = cluster_of(plan());
     let start = now_ns();
-    lab.kill("a");
+    nodes.iter().for_each(|node| lab.kill(node));
     pause(Duration::from_millis(100));
-    lab.start("a");
+    nodes.iter().for_each(|node| lab.start(node));
     lab.wait_status("a", "primary", "run");
     pause(Duration::from_secs(5));
     if lab.count("a", "down res") == 0 {
@@ -111,6 +119,46 @@ fn daemon_restarted() -> f64 {
     let up =
         ["a", "b"].into_iter().filter(|node| lab.running(node) > 0).map(|node| lab.wait_after(down, node, "up res"));
     seconds(up.min().unwrap_or_else(now_ns) - down)
+}
+
+/// Without a service manager: until the next daemon answers `status`.
+fn daemon_comes_back() -> f64 {
+    let lab = cheap(hosts(plan()));
+    ["b", "w"].iter().for_each(|node| lab.start(node));
+    assert_eq!(run(&mut lab.daemon_command("a", &[])).code, 0);
+    lab.standard_roles();
+    lab.wait_status("a", "primary", "run");
+    // One that dies sooner after its start is taken for a crash loop, and waits a second.
+    pause(Duration::from_secs(11));
+    let pid = fs::read_to_string(lab.pidfile("a")).unwrap().parse().unwrap();
+    let start = now_ns();
+    process::signal(pid, Signal::KILL);
+    while process::alive(pid) || !status_is_answered(&lab.control_socket("a")) {
+        assert!(seconds(now_ns() - start) < 10.0, "no daemon has come");
+        pause(Duration::from_millis(1));
+    }
+    seconds(now_ns() - start)
+}
+
+/// Nobody is left to stop it on that host.
+fn both_killed() -> f64 {
+    let lab = cluster_of(plan());
+    lab.may_overlap();
+    lab.freeze("a");
+    let start = now_ns();
+    process::kill_all(|| lab.everything("a"));
+    seconds(lab.wait_after(start, "b", "up res") - start)
+}
+
+/// SIGSTOP of everything, until the other node runs it: from SIGCONT until it has ended.
+fn frozen() -> f64 {
+    let lab = cluster_of(plan());
+    lab.may_overlap();
+    lab.freeze("a");
+    lab.wait_runs("b");
+    let start = now_ns();
+    lab.thaw("a");
+    seconds(lab.wait_after(start, "a", "down res") - start)
 }
 
 /// Without the time that `stop` takes; `start` has begun when it says so.

@@ -27,6 +27,8 @@ mod failover;
 #[cfg(test)]
 mod keepalived;
 #[cfg(test)]
+mod overload;
+#[cfg(test)]
 mod programs;
 #[cfg(test)]
 mod run;

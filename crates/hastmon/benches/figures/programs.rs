@@ -1,6 +1,6 @@
 //! Many resources that are a program each (`process`): nothing is called for them at a heartbeat, they are watched.
 
-use crate::cluster::{hosts, own_processes, plan};
+use crate::cluster::{hosts, own_processes, plan, resources};
 use crate::costs::{PATIENCE, SETTLES, idle};
 use crate::run::{Figure, Measurement, Options};
 use crate::support::lab::Lab;
@@ -43,11 +43,6 @@ fn programs(options: &Options) -> Vec<f64> {
     vec![all_run, own, hooks, seconds(now_ns() - start)]
 }
 
-/// How many resources run on a node, as its `status` says. It is asked seldom: that costs it time.
 fn run_on(lab: &Lab, node: &str) -> usize {
-    pause(std::time::Duration::from_millis(500));
-    let output = lab.ctl(node, &["status", "--json"]);
-    let status: serde_json::Value = serde_json::from_str(&output.stdout).unwrap_or_default();
-    let resources = status["resources"].as_array().map(Vec::as_slice).unwrap_or_default();
-    resources.iter().filter(|resource| resource["role"] == "primary" && resource["state"] == "run").count()
+    resources(lab, node, |resource| resource["role"] == "primary" && resource["state"] == "run")
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::support::lab::{hastmon, hastmonctl};
 use crate::table::{Column, Table};
-use crate::{costs, failover, programs, start};
+use crate::{costs, failover, overload, programs, start};
 
 /// One line of the table.
 pub(crate) struct Figure {
@@ -33,7 +33,9 @@ impl Measurement {
 }
 
 fn measurements() -> impl Iterator<Item = &'static Measurement> {
-    failover::MEASUREMENTS.iter().chain(costs::MEASUREMENTS).chain(programs::MEASUREMENTS).chain(start::MEASUREMENTS)
+    [failover::MEASUREMENTS, costs::MEASUREMENTS, programs::MEASUREMENTS, overload::MEASUREMENTS, start::MEASUREMENTS]
+        .into_iter()
+        .flatten()
 }
 
 const WHAT_TO_SAY: &str =

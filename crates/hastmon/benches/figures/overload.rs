@@ -1,0 +1,60 @@
+//! Many resources whose scripts take more than the machine has, for a while. With /bin/true as script a standby finds its resource running, and calls
+//! `stop` and `status` without end.
+
+use std::fs;
+use std::path::Path;
+use std::time::Duration;
+
+use crate::cluster::{cheap, hosts, plan, resources};
+use crate::costs::{PATIENCE, SETTLES};
+use crate::run::{Figure, Measurement, Options};
+use crate::support::lab::Lab;
+use crate::support::time::{now_ns, pause, seconds, wait_some_within};
+
+/// Twenty leases.
+const LASTS: Duration = Duration::from_secs(60);
+
+pub(crate) const MEASUREMENTS: &[Measurement] = &[Measurement {
+    figures: &[
+        Figure { name: "{N} with /bin/true: primaries that gave up", unit: "", goal: Some(0.0) },
+        Figure { name: "{N} with /bin/true: standbys that say they are late", unit: "", goal: None },
+        Figure { name: "{N} with /bin/true: all is as before after", unit: "s", goal: None },
+    ],
+    measure: |options: &Options| overload(options.resources),
+    keepalived: None,
+}];
+
+fn overload(count: usize) -> Vec<f64> {
+    let lab = cheap(hosts(plan().resources((0..count).map(|number| format!("r{number}")))));
+    lab.start_all();
+    lab.role("b", "secondary");
+    lab.role("a", "primary");
+    wait_some_within(PATIENCE, "all run", || (lab.running("a") == count).then_some(()));
+    lab.role("w", "watchdog");
+    wait_some_within(PATIENCE, "all are watched", || (lab.workers("w").len() == count).then_some(()));
+    pause(SETTLES);
+    // /bin/true stops nothing.
+    lab.may_overlap();
+    let usual = fs::read_link(lab.script("a")).unwrap();
+    set_script(&lab, Path::new("/bin/true"));
+    pause(LASTS);
+    let late = resources(&lab, "b", |resource| resource["lateness_seconds"].is_number());
+    let start = now_ns();
+    set_script(&lab, &usual);
+    let are = |state: &str| -> usize {
+        ["a", "b"].iter().map(|node| resources(&lab, node, |resource| resource["state"] == state)).sum()
+    };
+    wait_some_within(PATIENCE, "all is as before", || (are("stopped") == count && are("run") == count).then_some(()));
+    let gave_up = lab.log_text("a").matches("role changed from primary").count();
+    let number = |count| f64::from(u32::try_from(count).unwrap());
+    vec![number(gave_up), number(late), seconds(now_ns() - start)]
+}
+
+/// In one step: no call finds the file missing.
+fn set_script(lab: &Lab, program: &Path) {
+    for node in lab.nodes() {
+        let next = lab.script(node).with_extension("next");
+        std::os::unix::fs::symlink(program, &next).unwrap();
+        fs::rename(next, lab.script(node)).unwrap();
+    }
+}
