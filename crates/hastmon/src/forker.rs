@@ -1,7 +1,7 @@
 //! The process that the workers of a node come from: it starts once, and forks them. So they share what a program has in memory when it has
 //! started, which is a good part of what a worker takes. It does what the main daemon asks, one thing after the other, and decides nothing.
 //!
-//! It has one thread and opens nothing before a fork, so that a worker begins as if it had been started by itself. When the main daemon is gone it
+//! It has one thread at a fork, and a worker has nothing from it but what `worker::prepare` leaves. When the main daemon is gone it
 //! ends. Where no service manager does so, it starts a daemon that has died once more before.
 
 use std::ffi::OsString;
@@ -129,6 +129,7 @@ fn serve() -> io::Result<End> {
     let title = Title::find();
     title.set(TITLE);
     let daemon = BlockingChannel::new(take_stdin()?);
+    worker::prepare();
     while let Some((question, mut with)) = daemon.receive()? {
         let answered = match question {
             ToForker::Start(name) => {

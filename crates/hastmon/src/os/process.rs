@@ -73,6 +73,15 @@ pub fn set_descriptor_limit(soft: Option<u64>) -> io::Result<()> {
     Ok(setrlimit(Resource::Nofile, limit)?)
 }
 
+/// Whether the runtime hears of the end of a child by a descriptor, and needs no CHLD: since Linux 5.10, unless a filter forbids it.
+#[must_use]
+pub fn ends_are_told_without_signal() -> bool {
+    #[cfg(target_os = "linux")]
+    return rustix::process::pidfd_open(rustix::process::getpid(), rustix::process::PidfdFlags::NONBLOCK).is_ok();
+    #[cfg(not(target_os = "linux"))]
+    false
+}
+
 /// The highest signal that is no real-time signal, of which the C library keeps some for itself.
 #[cfg(target_os = "linux")]
 const LAST_SIGNAL: i32 = 31;

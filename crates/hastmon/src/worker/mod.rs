@@ -17,6 +17,7 @@ use std::os::fd::OwnedFd;
 use std::path::Path;
 use std::process::ExitCode;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use hastmon_core::event::Event;
@@ -24,7 +25,7 @@ use hastmon_core::hooks::Hook;
 use hastmon_core::succession::{Succession, Waiting};
 use hastmon_core::worker::{Action, Assignment, Farewell, Input, Order, OriginalInput, ToDaemon, Worker};
 use rustix::process::Signal;
-use tokio::signal::unix::{SignalKind, signal};
+use tokio::runtime::Runtime;
 use tokio::sync::mpsc;
 use tokio::task::LocalSet;
 
@@ -42,7 +43,7 @@ use crate::ipc::{Channel, FromWorker, Setup, ToWorker};
 use crate::log_event;
 use crate::os::pidfile::{Pidfile, PidfileError};
 use crate::os::realtime::Starter;
-use crate::os::{clock, log, realtime, sysexits};
+use crate::os::{clock, log, process, realtime, sysexits};
 use crate::succession::{self, Meeting};
 
 /// News from the tasks of this process that wait in line. They come in ones and twos at every heartbeat; a task that finds the line full
@@ -69,11 +70,23 @@ const TELL_AGAIN: Duration = Duration::from_secs(60);
 /// Where the tasks of a worker tell their news.
 pub(crate) type News = mpsc::Sender<Input>;
 
+fn runtime() -> io::Result<Runtime> {
+    tokio::runtime::Builder::new_current_thread().enable_all().max_io_events_per_tick(EVENTS_AT_ONCE).build()
+}
+
+/// Has the libraries set up before the first fork what they would in each worker, so that all share those pages. What fails is done there.
+pub(crate) fn prepare() {
+    // The first runtime leaves a table of signals, and a pipe that tells of them. Any worker may empty that pipe, so none may count on `tokio::signal`.
+    if process::ends_are_told_without_signal() {
+        drop(runtime());
+    }
+    // The first thread has symbols looked up.
+    let _ = std::thread::Builder::new().spawn(|| ()).map(std::thread::JoinHandle::join);
+}
+
 /// Runs this process as a worker, to its end. The main daemon is at the other end of `daemon`.
 pub(crate) fn main(daemon: OwnedFd) -> ExitCode {
-    let runtime =
-        tokio::runtime::Builder::new_current_thread().enable_all().max_io_events_per_tick(EVENTS_AT_ONCE).build();
-    let runtime = match runtime {
+    let runtime = match runtime() {
         Ok(runtime) => runtime,
         Err(error) => {
             eprintln!("hastmon: a worker cannot begin: {error}");
@@ -85,7 +98,7 @@ pub(crate) fn main(daemon: OwnedFd) -> ExitCode {
 
 async fn run(daemon: OwnedFd) -> io::Result<()> {
     // The kernel sends it to a worker that was stopped (SIGSTOP) when its daemon dies, together with CONT. It shall go on then, not die.
-    let _survived = signal(SignalKind::hangup())?;
+    signal_hook::flag::register(Signal::HUP.as_raw(), Arc::default())?;
     let channel = Channel::new(daemon)?;
     let Some((ToWorker::Setup(setup), mut timer)) = channel.receive().await? else { return Ok(()) };
     let mut setup = *setup;

@@ -51,6 +51,9 @@ const MAX_OUTPUTS: usize = 16;
 const READ_AFTER: Duration = Duration::from_millis(20);
 /// How often is looked whether the processes of a call that was ended are gone.
 const GROUP_POLL: Duration = Duration::from_millis(50);
+/// How often is looked whether a call has ended untold: a runtime that is out of descriptors falls back on a signal, which a worker may miss
+/// ([`prepare`](super::prepare)).
+const END_POLL: Duration = Duration::from_millis(250);
 
 /// The hooks that run now, one, and others that were left behind.
 #[derive(Debug)]
@@ -169,7 +172,7 @@ impl Scripts {
             }
             let started = started.map_err(|error| why_not_started(&exec.to_string(), &error));
             let exit = match started {
-                Ok(mut child) => how_ended(child.wait().await),
+                Ok(mut child) => end_of(&mut child).await,
                 Err(why) => Exit::NotStarted(why),
             };
             rest_is_gone(&running, id).await;
@@ -316,6 +319,14 @@ fn note_start(running: &Running, id: u64, child: &Child) {
     if let Some(group) = running.borrow_mut().get_mut(&id).filter(|group| group.id.is_none()) {
         group.id = pid;
         group.signal();
+    }
+}
+
+async fn end_of(child: &mut Child) -> Exit {
+    loop {
+        if let Ok(ended) = tokio::time::timeout(END_POLL, child.wait()).await {
+            return how_ended(ended);
+        }
     }
 }
 
