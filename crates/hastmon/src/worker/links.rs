@@ -23,7 +23,7 @@ use tokio::task::{AbortHandle, JoinHandle};
 
 mod originals;
 
-use super::News;
+use super::{News, apart};
 use crate::net::{Dialer, NetError, literal};
 use crate::resolver::Resolver;
 use crate::session::SessionError;
@@ -46,7 +46,7 @@ const DOES_NOT_READ: &str = "it does not read what is sent to it";
 pub(super) struct Links {
     news: News,
     /// Where it is told which networks are lost.
-    ways: mpsc::Sender<Report>,
+    ways: mpsc::Sender<Box<Report>>,
     dialer: Dialer,
     open: HashMap<LinkId, Open>,
     complaints: Arc<Semaphore>,
@@ -90,7 +90,7 @@ impl Drop for Open {
 impl Links {
     pub(super) fn new(
         news: News,
-        ways: mpsc::Sender<Report>,
+        ways: mpsc::Sender<Box<Report>>,
         source: Option<IpAddr>,
         introduction: Option<Introduction>,
         names: &Names,
@@ -130,19 +130,20 @@ impl Links {
         let (news, networks) = (self.news.clone(), self.ways.clone());
         let is_up = Rc::new(Cell::new(false));
         let up = Rc::clone(&is_up);
+        // What the handshake needs is not kept for as long as the connection.
+        let joined = apart(|| caller.join(hello));
         let task = tokio::task::spawn_local(async move {
-            // Apart: what the handshake needs is not kept for as long as the connection.
-            let event = match Box::pin(caller.join(hello)).await {
+            let event = match joined.await {
                 Ok((line, node)) => {
                     up.set(true);
-                    let _ = news.send(Input::Link(link, LinkEvent::Welcome(node))).await;
+                    let _ = news.send(Input::Link(link, LinkEvent::Welcome(node)).into()).await;
                     let hear = async |heard| {
                         match heard {
                             ways::Heard::Message(list) => {
                                 let heard = Box::new(Heard::decode(&list).map_err(NetError::from)?);
-                                let _ = news.send(Input::Link(link, LinkEvent::Heard(heard))).await;
+                                let _ = news.send(Input::Link(link, LinkEvent::Heard(heard)).into()).await;
                             }
-                            ways::Heard::Way(report) => _ = networks.send(report).await,
+                            ways::Heard::Way(report) => _ = networks.send(report.into()).await,
                         }
                         Ok(())
                     };
@@ -158,7 +159,7 @@ impl Links {
                 }
                 Err(error) => LinkEvent::Failed(error.to_string()),
             };
-            let _ = news.send(Input::Link(link, event)).await;
+            let _ = news.send(Input::Link(link, event).into()).await;
         });
         let abort = Some(task.abort_handle());
         let open = Open { task: abort, outbox: Some(outbox), last_words: Some(LastWords { task, is_up }) };
@@ -203,7 +204,7 @@ impl Links {
     /// Tells the core in the next turn.
     fn tell(&self, input: Input) {
         let news = self.news.clone();
-        tokio::task::spawn_local(async move { news.send(input).await });
+        tokio::task::spawn_local(async move { news.send(input.into()).await });
     }
 
     fn push(&self, link: LinkId, message: List) -> bool {

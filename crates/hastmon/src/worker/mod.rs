@@ -15,6 +15,7 @@ use std::collections::VecDeque;
 use std::io;
 use std::os::fd::OwnedFd;
 use std::path::Path;
+use std::pin::Pin;
 use std::process::ExitCode;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -23,6 +24,7 @@ use std::time::Duration;
 use hastmon_core::event::Event;
 use hastmon_core::hooks::Hook;
 use hastmon_core::succession::{Succession, Waiting};
+use hastmon_core::ways::Report;
 use hastmon_core::worker::{Action, Assignment, Farewell, Input, Order, OriginalInput, ToDaemon, Worker};
 use rustix::process::Signal;
 use tokio::runtime::Runtime;
@@ -67,8 +69,8 @@ const LOCK_RETRY: Duration = Duration::from_millis(50);
 /// It repeats that it waits, so that it is found in today's log.
 const TELL_AGAIN: Duration = Duration::from_secs(60);
 
-/// Where the tasks of a worker tell their news.
-pub(crate) type News = mpsc::Sender<Input>;
+/// Where the tasks of a worker tell their news. Boxed: a line sets room aside for many.
+pub(crate) type News = mpsc::Sender<Box<Input>>;
 
 fn runtime() -> io::Result<Runtime> {
     tokio::runtime::Builder::new_current_thread().enable_all().max_io_events_per_tick(EVENTS_AT_ONCE).build()
@@ -80,8 +82,8 @@ pub(crate) fn prepare() {
     if process::ends_are_told_without_signal() {
         drop(runtime());
     }
-    // The first thread has symbols looked up.
-    let _ = std::thread::Builder::new().spawn(|| ()).map(std::thread::JoinHandle::join);
+    // The first call has the loader look up a symbol.
+    let _ = getrandom::u64();
 }
 
 /// Runs this process as a worker, to its end. The main daemon is at the other end of `daemon`.
@@ -93,33 +95,57 @@ pub(crate) fn main(daemon: OwnedFd) -> ExitCode {
             return ExitCode::from(sysexits::TEMPFAIL);
         }
     };
-    crate::ipc::end("a worker cannot go on", LocalSet::new().block_on(&runtime, Box::pin(run(daemon))))
+    let life = async {
+        if let Some(mut life) = apart(|| begin(daemon)).await? {
+            apart(|| run(&mut life)).await;
+        }
+        Ok(())
+    };
+    crate::ipc::end("a worker cannot go on", LocalSet::new().block_on(&runtime, life))
 }
 
-async fn run(daemon: OwnedFd) -> io::Result<()> {
+/// Keeps a step out of its caller's future and frame: a page of stack that was used once stays for as long as the process.
+#[inline(never)]
+fn apart<'a, F: Future + 'a>(step: impl FnOnce() -> F) -> Pin<Box<dyn Future<Output = F::Output> + 'a>> {
+    Box::pin(step())
+}
+
+/// A worker that has begun.
+struct Life {
+    worker: Box<Worker>,
+    hands: Hands,
+    sleeper: Sleeper,
+    inbox: mpsc::Receiver<Box<Input>>,
+    networks: mpsc::Receiver<Box<Report>>,
+    remains: Rc<Remains>,
+    /// What it has decided at its beginning.
+    first: Vec<Action>,
+    last_order: Option<Order>,
+}
+
+/// `None`: it is to end before it has begun.
+async fn begin(daemon: OwnedFd) -> io::Result<Option<Box<Life>>> {
     // The kernel sends it to a worker that was stopped (SIGSTOP) when its daemon dies, together with CONT. It shall go on then, not die.
     signal_hook::flag::register(Signal::HUP.as_raw(), Arc::default())?;
     let channel = Channel::new(daemon)?;
-    let Some((ToWorker::Setup(setup), mut timer)) = channel.receive().await? else { return Ok(()) };
-    let mut setup = *setup;
+    let Some((ToWorker::Setup(mut setup), mut timer)) = channel.receive().await? else { return Ok(None) };
     setup.manner.adopt()?;
     let starter = if setup.realtime { Some(begin_realtime()?) } else { None };
     let Some((held, last_order)) = wait_for_predecessor(&channel, &mut setup).await else {
         let _ = channel.try_send(&[FromWorker::Farewell(Farewell::AsOrdered)]);
-        log::flush();
-        return Ok(());
+        return Ok(None);
     };
     // Without the lock the note would be another worker's.
     let notebook = held.as_ref().and_then(|_| open_notebook(&setup.lock, &setup.assignment.resource.name)).map(Rc::new);
     let remains = end_orphan(&setup.assignment, notebook.as_ref()).await;
 
-    let Setup { assignment, node, source, feeder, .. } = setup;
-    let (news, mut inbox) = mpsc::channel(MAX_NEWS);
-    let (ways, mut networks) = mpsc::channel(MAX_NEWS);
+    let (worker, first) = new_worker(&setup.assignment);
+    let Setup { ref assignment, node, source, feeder, .. } = *setup;
+    let (news, inbox) = mpsc::channel(MAX_NEWS);
+    let (ways, networks) = mpsc::channel(MAX_NEWS);
     let (role, name) = (assignment.role, assignment.resource.name.clone());
     let introduction = assignment.lease.as_ref().map(|_| Introduction { node: assignment.node.clone(), role });
     let links = Links::new(news.clone(), ways, source, introduction, &assignment.names);
-    let (mut worker, actions) = Worker::new(clock::now(), assignment);
     let mut hands = Hands {
         meeting: None,
         files: Files::new(name, held, notebook.clone()),
@@ -133,11 +159,23 @@ async fn run(daemon: OwnedFd) -> io::Result<()> {
     for (at, event) in hands.files.lock().map(alone::take).unwrap_or_default() {
         hands.daemon.tell(FromWorker::Event(at, Box::new(event)));
     }
-    let mut sleeper = Sleeper::new(timer.pop())?;
-    let mut ended = hands.carry_out(&worker, actions);
-    if let Some(order) = last_order {
+    let sleeper = Sleeper::new(timer.pop())?;
+    Ok(Some(Box::new(Life { worker, hands, sleeper, inbox, networks, remains, first, last_order })))
+}
+
+/// In a frame of its own, see [`apart`]. The copy has none of the spare room that reading has left in the assignment.
+#[inline(never)]
+fn new_worker(assignment: &Assignment) -> (Box<Worker>, Vec<Action>) {
+    let (worker, first) = Worker::new(clock::now(), assignment.clone());
+    (Box::new(worker), first)
+}
+
+async fn run(life: &mut Life) {
+    let Life { worker, hands, sleeper, inbox, networks, remains, first, last_order } = life;
+    let mut ended = hands.carry_out(worker, std::mem::take(first));
+    if let Some(order) = last_order.take() {
         let actions = worker.handle(clock::now(), Input::Order(order));
-        ended |= hands.carry_out(&worker, actions);
+        ended |= hands.carry_out(worker, actions);
     }
     while !ended {
         let input = tokio::select! {
@@ -147,26 +185,26 @@ async fn run(daemon: OwnedFd) -> io::Result<()> {
                 Some(input) => input,
                 None => continue,
             },
-            Some(input) = inbox.recv() => input,
+            Some(input) = inbox.recv() => *input,
             next = successor(hands.meeting.as_ref()) => Input::Successor(next),
             // Nothing follows from it here.
             Some(report) = networks.recv() => {
-                hands.daemon.tell(FromWorker::Way(report));
+                hands.daemon.tell(FromWorker::Way(*report));
                 continue;
             }
-            () = sleeper.until_due(&worker) => Input::Timer,
+            () = sleeper.until_due(worker) => Input::Timer,
         };
-        if let Some(lease) = sleeper.carried(&worker) {
+        if let Some(lease) = sleeper.carried(worker) {
             let actions = worker.handle(clock::now(), Input::Carried(lease));
-            ended |= hands.carry_out(&worker, actions);
+            ended |= hands.carry_out(worker, actions);
         }
         let actions = worker.handle(clock::now(), input);
-        ended |= hands.carry_out(&worker, actions);
+        ended |= hands.carry_out(worker, actions);
         log::retry();
+        // What was said leaves before more is: the heap stays as large as it has ever been.
+        tokio::task::yield_now().await;
     }
-    end(&mut hands, &remains).await;
-    log::flush();
-    Ok(())
+    apart(|| end(hands, remains)).await;
 }
 
 /// Ends the call that a worker before this one has left, and notes what is left of it.
@@ -399,7 +437,7 @@ impl Hands {
         if let Err(error) = told {
             ::log::error!("the next daemon cannot find this worker: {error}");
             // It is heard in the next turn: the line is empty but for what comes in at a heartbeat.
-            let _ = self.news.try_send(Input::CannotWait);
+            let _ = self.news.try_send(Input::CannotWait.into());
         }
     }
 
@@ -448,7 +486,7 @@ impl Hands {
                 Action::Watch { runs } => {
                     let enough_for = self.watcher.begin(resource, runs);
                     // Where there is no room for it, `status` is called once more.
-                    let _ = self.news.try_send(Input::Watched(enough_for));
+                    let _ = self.news.try_send(Input::Watched(enough_for).into());
                 }
                 Action::TerminateHook(id) => self.scripts.signal(id, Signal::TERM),
                 Action::KillHook(id) => self.scripts.signal(id, Signal::KILL),

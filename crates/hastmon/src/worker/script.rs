@@ -37,9 +37,9 @@ const MAX_LINES: u64 = 100;
 /// Bytes of one line that go to the log.
 const MAX_LINE: usize = 1024;
 /// How much is read at once.
-const CHUNK: usize = 4096;
+const CHUNK: usize = 1024;
 /// Of what has been printed when a call ends, so many chunks are looked at before its end is told: as much as a pipe holds.
-const LAST_CHUNKS: usize = 16;
+const LAST_CHUNKS: usize = 64;
 /// The last lines of a call that come with its end: why it failed stands there.
 const TAIL_LINES: usize = 10;
 /// Bytes of each of them.
@@ -197,7 +197,7 @@ impl Scripts {
                 log::warn!(target: &name, "{hook}: {why}");
                 output.push(format!("(hastmon: {why})"));
             }
-            let _ = news.send(Input::HookExited { id, exit, output }).await;
+            let _ = news.send(Input::HookExited { id, exit, output }.into()).await;
         });
     }
 
@@ -257,7 +257,7 @@ impl Scripts {
         let (resource, news) = (resource.clone(), self.news.clone());
         tokio::task::spawn_local(async move {
             let (exit, output) = fence::end(&path, &resource, begun.child().await, oneshot::channel().1).await;
-            let _ = news.send(Input::FenceExited(exit, output)).await;
+            let _ = news.send(Input::FenceExited(exit, output).into()).await;
         });
     }
 

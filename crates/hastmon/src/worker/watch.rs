@@ -80,7 +80,7 @@ impl Watcher {
             self.tasks.spawn_local(async move {
                 lost(&descriptor, interest, &holds).await;
                 if is_quiet.replace(false) {
-                    let _ = news.send(Input::Noticed).await;
+                    let _ = news.send(Input::Noticed.into()).await;
                 }
             });
         }

@@ -40,7 +40,8 @@ pub(super) struct Metrics {
 struct OfResource {
     takeovers: u64,
     complaints: u64,
-    hooks: BTreeMap<&'static str, Durations>,
+    /// Boxed: a map sets room aside for many.
+    hooks: BTreeMap<&'static str, Box<Durations>>,
 }
 
 #[derive(Debug, Default)]
@@ -157,7 +158,7 @@ impl Metrics {
     fn hooks(&self, text: &mut Text, daemon: &Daemon) {
         let none = Durations::default();
         let of = |resource: &str, hook: &str| {
-            self.resources.get(resource).and_then(|of| of.hooks.get(hook)).unwrap_or(&none)
+            self.resources.get(resource).and_then(|of| of.hooks.get(hook)).map_or(&none, Box::as_ref)
         };
         let all = || {
             let names = daemon.resources().iter().map(|supervisor| supervisor.settings().name.as_str());

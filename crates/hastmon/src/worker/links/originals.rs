@@ -45,14 +45,14 @@ impl Links {
             let event = match caller.shake_hands(priority).await {
                 Ok(Shaken::Connected(asks, answers)) => {
                     // The loop that hears the news ends only with the process.
-                    let _ = news.send(Input::Link(link, LinkEvent::Up)).await;
+                    let _ = news.send(Input::Link(link, LinkEvent::Up).into()).await;
                     LinkEvent::Failed(hold(link, asks, answers, unsent, &news).await.to_string())
                 }
                 Ok(Shaken::Refused { message, priority }) => LinkEvent::Refused { message, priority },
                 Ok(Shaken::Silent(error)) => LinkEvent::Silent(error.to_string()),
                 Err(error) => LinkEvent::Failed(error.to_string()),
             };
-            let _ = news.send(Input::Link(link, event)).await;
+            let _ = news.send(Input::Link(link, event).into()).await;
         });
         self.open.insert(link, Open { task: Some(task.abort_handle()), outbox: Some(outbox), last_words: None });
         self.forget_ended();
@@ -67,7 +67,7 @@ impl Links {
                 Ok(never) => match never {},
                 Err(error) => error.to_string(),
             };
-            let _ = news.send(Input::Original(OriginalInput::PrimaryLost { link, why })).await;
+            let _ = news.send(Input::Original(OriginalInput::PrimaryLost { link, why }).into()).await;
         });
         self.open.insert(link, Open { task: Some(task.abort_handle()), outbox: Some(outbox), last_words: None });
         self.forget_ended();
@@ -98,7 +98,7 @@ impl Links {
         let news = self.news.clone();
         let task = tokio::task::spawn_local(async move {
             let answer = caller.poll().await.map_err(|error| error.to_string());
-            let _ = news.send(Input::Original(OriginalInput::Polled { link, answer })).await;
+            let _ = news.send(Input::Original(OriginalInput::Polled { link, answer }).into()).await;
         });
         self.open.insert(link, Open { task: Some(task.abort_handle()), outbox: None, last_words: None });
         self.forget_ended();
@@ -229,7 +229,7 @@ async fn hold(
             Some(message) = unsent.recv() => send(&mut asks_write, &message, NETWORK_LIMIT).await,
             answer = reader.next(&mut answers) => match answer.and_then(|list| Ok(Answer::decode(&list)?)) {
                 Ok(Answer::Heartbeat { seq, state }) => {
-                    let _ = news.send(Input::Link(link, LinkEvent::Answer { seq, state })).await;
+                    let _ = news.send(Input::Link(link, LinkEvent::Answer { seq, state }).into()).await;
                     Ok(())
                 }
                 Ok(other) => Err(unexpected(&other)),
@@ -262,7 +262,7 @@ async fn serve(
             Some(message) = unsent.recv() => send(&mut answers, &message, NETWORK_LIMIT).await?,
             message = reader.next(&mut asks) => {
                 let Heartbeat { seq, .. } = Heartbeat::decode(&message?)?;
-                let _ = news.send(Input::Original(OriginalInput::Heartbeat { link, seq })).await;
+                let _ = news.send(Input::Original(OriginalInput::Heartbeat { link, seq }).into()).await;
             }
         }
     }
