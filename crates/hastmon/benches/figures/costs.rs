@@ -10,7 +10,7 @@ use crate::cluster::{
 use crate::keepalived;
 use crate::run::{Figure, Measurement, Options};
 use crate::support::lab::{Lab, Plan, hastmonctl};
-use crate::support::process::alive;
+use crate::support::process::{alive, processor_time, title};
 use crate::support::time::{now_ns, pause, seconds, wait_for, wait_some_within};
 
 /// How long an idle cluster is watched, and how many heartbeats that are.
@@ -66,7 +66,7 @@ pub(crate) const MEASUREMENTS: &[Measurement] = &[
             Figure { name: "{N} resources: hooks, each and heartbeat", unit: "us", goal: None },
             Figure { name: "{N} resources: packets, each and heartbeat", unit: "", goal: None },
             Figure { name: "{N} resources: bytes, each and heartbeat", unit: "B", goal: None },
-            Figure { name: "{N} resources: memory, each", unit: "kB", goal: Some(250.0) },
+            Figure { name: "{N} resources: memory, each", unit: "kB", goal: Some(150.0) },
             Figure { name: "{N} resources: memory of the main daemon", unit: "kB", goal: None },
             Figure { name: "{N} resources: status over the control socket", unit: "ms", goal: None },
             Figure { name: "{N} resources: hastmonctl status", unit: "ms", goal: None },
@@ -74,6 +74,8 @@ pub(crate) const MEASUREMENTS: &[Measurement] = &[
             Figure { name: "{N} resources: complaints, and nothing is wrong", unit: "", goal: Some(0.0) },
             Figure { name: "{N} resources: reload that changes one", unit: "s", goal: Some(1.0) },
             Figure { name: "{N} resources: host dies, all run elsewhere", unit: "s", goal: None },
+            Figure { name: "{N} resources: processor of daemon and workers", unit: "us", goal: Some(15.0) },
+            Figure { name: "{N} resources: processor of the workers alone", unit: "us", goal: None },
         ],
         measure: |options: &Options| many(options.resources, options.watch),
         keepalived: Some(|options| keepalived::many(options.resources)),
@@ -97,6 +99,20 @@ pub(crate) fn idle(lab: &Lab, pids: &[i32], resources: f64) -> [f64; 4] {
     assert!(pids.iter().all(|pid| alive(*pid)), "the same processes from the beginning to the end");
     let each = BEATS * resources;
     [used.own.as_secs_f64() * 1e6 / each, used.hooks.as_secs_f64() * 1e6 / each, packets / each, bytes / each]
+}
+
+/// As [`idle`] of the primary's node, and two shares of its own processor: of all but the process that starts the scripts, and of the workers.
+fn idle_with_shares(lab: &Lab, resources: f64) -> ([f64; 4], [f64; 2]) {
+    let all = own_processes(lab, "a");
+    let titled = |start| all.iter().filter(|pid| title(**pid).is_some_and(|title| title.starts_with(start))).collect();
+    let (checker, workers): (Vec<_>, Vec<_>) = (titled(hastmon::checker::TITLE), titled("hastmon: "));
+    let groups = [all.iter().collect(), checker, workers];
+    let used = || groups.each_ref().map(|pids| pids.iter().map(|pid| processor_time(**pid)).sum::<Duration>());
+    let before = used();
+    let idle = idle(lab, &all, resources);
+    let after = used();
+    let [whole, checker, workers] = [0, 1, 2].map(|at| (after[at] - before[at]).as_secs_f64());
+    (idle, [whole - checker, workers].map(|part| idle[0] * part / whole))
 }
 
 /// How long `status` of all resources takes: over the socket, and with the start and the end of hastmonctl.
@@ -169,7 +185,7 @@ fn many(count: usize, watch: Duration) -> Vec<f64> {
     pause(SETTLES);
     let complained = calls(&lab, "w", "complain ");
     let resources = f64::from(u32::try_from(count).unwrap());
-    let idle = idle(&lab, &own_processes(&lab, "a"), resources);
+    let (idle, shares) = idle_with_shares(&lab, resources);
     let lateness = lateness(&lab, watch.saturating_sub(WATCHED));
     let look = |pid| {
         pause(BETWEEN_LOOKS);
@@ -182,7 +198,8 @@ fn many(count: usize, watch: Duration) -> Vec<f64> {
     let reload = reload_of_one(&lab);
     assert_eq!((lab.running("a"), lab.running("b")), (count, 0), "all still run, and where they did");
     assert_eq!((calls(&lab, "a", "start "), calls(&lab, "a", "stop ")), (count, 0), "none was started again");
-    [[all_run].as_slice(), &idle, &memory, &status, &[lateness, complaints, reload, all_move(&lab, count)]].concat()
+    [[all_run].as_slice(), &idle, &memory, &status, &[lateness, complaints, reload, all_move(&lab, count)], &shares]
+        .concat()
 }
 
 /// How many calls begin with this on a node.
