@@ -46,7 +46,8 @@ struct Same {
 struct Bucket {
     left: u32,
     refilled: Instant,
-    held: Option<Held>,
+    /// Boxed: a map sets room aside for eleven.
+    held: Option<Box<Held>>,
 }
 
 #[derive(Debug)]
@@ -137,7 +138,7 @@ impl RateLimit {
                 let held = bucket.held.take_if(|held| now >= held.due)?;
                 bucket.refill(now);
                 bucket.left = bucket.left.saturating_sub(1);
-                let Held { last, others, .. } = held;
+                let Held { last, others, .. } = *held;
                 Some((resource.clone(), repeated(last, others)))
             });
             told.extend(due);
@@ -180,7 +181,7 @@ impl Bucket {
             self.left -= 1;
             return Some(event);
         }
-        self.held = Some(Held { last: event, others: 0, due: now + INTERVAL });
+        self.held = Some(Box::new(Held { last: event, others: 0, due: now + INTERVAL }));
         None
     }
 }

@@ -67,7 +67,7 @@ pub struct Worker {
     base: Base,
     duty: Duty,
     /// The other nodes and the lease; `None` among originals.
-    members: Option<Members>,
+    members: Option<Box<Members>>,
     rest: Rest,
     /// Connections that were lost while it rests, when, and why.
     unheard: Vec<(Instant, LinkId, String)>,
@@ -160,7 +160,7 @@ impl Worker {
             Role::Watchdog => Duty::Watchdog(Watchdog::new(now, &base, has_lease)),
         };
         let members = lease.map(|part| {
-            let mut members = Members::new(now, &base, role, &part);
+            let mut members = Box::new(Members::new(now, &base, role, &part));
             if part.force {
                 members.force();
             }
@@ -240,7 +240,7 @@ impl Worker {
             (None, Duty::Secondary(secondary)) => Some(secondary.next_deadline(&self.base)),
             (None, Duty::Watchdog(watchdog)) => watchdog.next_deadline(&self.base),
         };
-        let members = self.members.as_ref().filter(|_| self.keeps_in_touch());
+        let members = self.members.as_deref().filter(|_| self.keeps_in_touch());
         let members = members.map(|members| members.next_deadline(&self.base, self.duty.hears_primary()));
         let others = [self.base.floods.next_deadline(), self.waits_until(), self.hands_over_until()];
         [duty, members, self.base.guardian.next_deadline()].into_iter().chain(others).flatten().min()
@@ -253,7 +253,7 @@ impl Worker {
 
     /// The epoch of the lease that is held, for the script.
     pub fn epoch(&self) -> Option<u64> {
-        self.members.as_ref().and_then(|members| members.claim().epoch())
+        self.members.as_deref().and_then(|members| members.claim().epoch())
     }
 
     /// Whether it is known that the resource does not run here.
@@ -292,11 +292,11 @@ impl Worker {
         if self.base.ending.is_none() {
             match &mut self.duty {
                 Duty::Primary(primary) => {
-                    let why = primary.on_timer(now, &mut self.base, self.members.as_ref());
+                    let why = primary.on_timer(now, &mut self.base, self.members.as_deref());
                     why.into_iter().for_each(|why| self.give_up(now, why));
                 }
                 Duty::Secondary(secondary) => secondary.on_timer(now, &mut self.base),
-                Duty::Watchdog(watchdog) => watchdog.on_timer(now, &mut self.base, self.members.as_ref()),
+                Duty::Watchdog(watchdog) => watchdog.on_timer(now, &mut self.base, self.members.as_deref()),
                 Duty::Init => {}
             }
         }
@@ -366,7 +366,7 @@ impl Worker {
                 let why = primary.look_at_the_clock(now, &self.base);
                 why.into_iter().for_each(|why| self.give_up(now, why));
             }
-            Duty::Watchdog(watchdog) => watchdog.on_timer(now, &mut self.base, self.members.as_ref()),
+            Duty::Watchdog(watchdog) => watchdog.on_timer(now, &mut self.base, self.members.as_deref()),
             Duty::Secondary(_) | Duty::Init => {}
         }
     }
@@ -428,8 +428,8 @@ impl Worker {
                 (complaints, complained) = (watchdog.complaints(now, resource), watchdog.complained(now, resource));
             }
         }
-        let remotes = self.members.as_ref().map_or(remotes, |members| members.remotes(now, &self.base));
-        let mut lease = self.members.as_ref().map(|members| members.report(now, &self.base));
+        let remotes = self.members.as_deref().map_or(remotes, |members| members.remotes(now, &self.base));
+        let mut lease = self.members.as_deref().map(|members| members.report(now, &self.base));
         if let (Some(lease), Duty::Primary(primary)) = (&mut lease, &self.duty)
             && self.base.ending.is_none()
             && lease.waits.is_none()

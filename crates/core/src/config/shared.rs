@@ -4,6 +4,7 @@
 //! whole daemon. Keys are not in it, nor any hash of them: that they are equal is shown by each connection.
 
 use alloc::borrow::ToOwned as _;
+use alloc::boxed::Box;
 use alloc::format;
 use alloc::string::{String, ToString as _};
 use alloc::vec::Vec;
@@ -26,11 +27,24 @@ pub(crate) const DIGEST: &str = "digest ";
 /// By this name the lines of what a resource is made of are compared, together.
 pub(crate) const PARTS: &str = "parts";
 
-/// The settings and their values, in a fixed order.
+/// The settings and their values, in a fixed order, each followed by [`END`]. One text: a daemon keeps it for each resource and each node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Shared(Vec<(String, String)>);
+pub struct Shared(Box<str>);
+
+/// No name and no value has it.
+const END: &str = "\0";
 
 impl Shared {
+    fn new(pairs: impl IntoIterator<Item = (String, String)>) -> Self {
+        Self(
+            pairs
+                .into_iter()
+                .fold(String::new(), |all, (name, value)| all + &name + END + &value + END)
+                .as_str()
+                .into(),
+        )
+    }
+
     /// Those of a resource in which no section `on NODE` was looked at. `follows`: what is another thing on each node, and not compared.
     pub(super) fn of(resource: &Resource, follows: impl Fn(Name) -> bool) -> Self {
         let counted = PARAMETERS.iter().filter(|parameter| is_counted(parameter) && !follows(parameter.name));
@@ -46,19 +60,20 @@ impl Shared {
         if let Program::Parts(_) = &resource.exec {
             pairs.push((PARTS.to_owned(), shorten(resource.exec.to_string())));
         }
-        Self(pairs)
+        Self::new(pairs)
     }
 
     /// Those that another node has told of. What could not be a name or a value is left out.
     pub fn told(pairs: impl IntoIterator<Item = (String, String)>) -> Self {
         let is_sound = |text: &str| text.len() <= MAX_VALUE && !text.contains(char::is_control);
         let sound = pairs.into_iter().filter(|(name, value)| is_sound(name) && is_sound(value));
-        Self(sound.take(MAX_SHARED).collect())
+        Self::new(sound.take(MAX_SHARED))
     }
 
     /// All of them.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
-        self.0.iter().map(|(name, value)| (name.as_str(), value.as_str()))
+        let mut words = self.0.split(END);
+        core::iter::from_fn(move || words.next().zip(words.next()))
     }
 
     /// Those that differ: the name, the value here and the value there. What only one side knows, being of another version, is not counted.

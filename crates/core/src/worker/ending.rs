@@ -44,7 +44,7 @@ impl Worker {
     }
 
     pub(super) fn tell_left_running(&mut self, is_busy: bool) {
-        let Some(claim) = self.members.as_ref().map(Members::claim) else { return };
+        let Some(claim) = self.members.as_deref().map(Members::claim) else { return };
         let (kept, of) = (claim.kept(), claim.voters().len());
         self.base.event(match self.base.leaves_running {
             true => Event::LeftRunning { kept, of },
@@ -57,7 +57,7 @@ impl Worker {
         let Some(until) = self.base.secures_until else { return false };
         // The pause may be over meanwhile, and the lease with it.
         let is_open = self.base.guardian.is_open();
-        let is_kept = is_open && (self.members.as_ref().is_some_and(Members::is_kept) || is_off(Rule::KeptMajority));
+        let is_kept = is_open && (self.members.as_deref().is_some_and(Members::is_kept) || is_off(Rule::KeptMajority));
         if is_open && !is_kept && now < until {
             return true;
         }

@@ -142,7 +142,9 @@ impl Members {
             None => {}
         }
         claim.note_epoch(part.highest);
-        let list = Member::all(resource).collect();
+        // Members are large, and `collect` sets room aside for four.
+        let mut list = Vec::with_capacity(Member::all(resource).count());
+        list.extend(Member::all(resource));
         let is_inherited = claim.epoch().is_some() && part.promised.is_some();
         let keep_until = part.keep_until.filter(|_| !is_inherited);
         let mut members = Self {

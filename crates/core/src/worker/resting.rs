@@ -44,13 +44,13 @@ impl Worker {
 
     /// When its lease makes it wake, unless that is renewed in its place.
     fn lease_wakes(&self) -> Option<Instant> {
-        Some(rest::wakes_at(self.members.as_ref()?.lease_ends()?, self.base.heartbeat()))
+        Some(rest::wakes_at(self.members.as_deref()?.lease_ends()?, self.base.heartbeat()))
     }
 
     /// When it wakes, whatever is done for it.
     fn wakes_anyway(&self, since: Instant) -> Option<Instant> {
         let heartbeat = self.base.heartbeat();
-        let misses = self.members.as_ref().and_then(|members| members.calls_again(since, heartbeat));
+        let misses = self.members.as_deref().and_then(|members| members.calls_again(since, heartbeat));
         // Its main daemon wakes it before that.
         let unheard = self.unheard.first().map(|(at, ..)| *at + heartbeat * rest::CALL_BEATS);
         misses.into_iter().chain(unheard).chain(self.base.watch.asks_again(since, heartbeat)).min()
@@ -121,7 +121,7 @@ impl Worker {
         if heartbeat < rest::LEAST_HEARTBEAT || self.base.status_took > heartbeat {
             return None;
         }
-        let members = self.members.as_ref()?;
+        let members = self.members.as_deref()?;
         let (status, beats) = match (&self.duty, self.base.state) {
             // One that has ended often is told of until it stays up.
             (Duty::Primary(primary), State::Run) if primary.is_calm() && primary.ended_often(now).is_none() => {

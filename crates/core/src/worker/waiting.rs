@@ -37,7 +37,7 @@ impl Worker {
 
     /// The length of the lease, where what runs can go on without a daemon.
     fn lease_to_wait_with(&self, now: Instant) -> Option<crate::time::Duration> {
-        let members = self.members.as_ref().filter(|_| self.base.ending.is_none())?;
+        let members = self.members.as_deref().filter(|_| self.base.ending.is_none())?;
         // What a majority keeps its votes for runs on with no worker at all.
         let is_left = self.base.is_paused() && members.is_kept();
         // Its own lease, or that of the worker whose place it has just taken.
@@ -105,7 +105,7 @@ impl Worker {
     /// At the very end: what goes on keeps its lease.
     pub(super) fn bequeath(&mut self) {
         let goes_on = self.base.leaves_running && self.base.guardian.is_open() && matches!(self.duty, Duty::Primary(_));
-        if let Some(claim) = self.members.as_ref().filter(|_| goes_on).map(|members| members.claim())
+        if let Some(claim) = self.members.as_deref().filter(|_| goes_on).map(|members| members.claim())
             && let Some(grant) = claim.grant()
         {
             self.base.act(Action::Bequeath(Bequest { grant, voters: claim.voters().digest() }));
