@@ -22,6 +22,7 @@ use crate::wire::session::{Answer, Refusal};
 use crate::worker::to_daemon::ToDaemon;
 
 pub(crate) mod action;
+mod backlog;
 mod caller;
 mod changes;
 pub(crate) mod ids;

@@ -351,6 +351,7 @@ impl Worker {
     /// Whatever comes first after a deadline shows how late this process is, be it the timer or not.
     fn note_lateness(&mut self, now: Instant) {
         let late = self.base.lateness.note(now, self.next_deadline());
+        self.base.spacing.note_late(now, late, self.base.heartbeat());
         // A watchdog says so where it begins its count anew.
         if late > self.base.heartbeat() / 2 && matches!(self.duty, Duty::Primary(_)) {
             self.base.event(Event::WokeLate { by: late });

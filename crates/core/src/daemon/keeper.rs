@@ -12,6 +12,7 @@ use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use core::ops::RangeInclusive;
 
+use super::backlog::Backlog;
 use crate::config::{Address, Key, Resource};
 use crate::daemon::action::Action;
 use crate::daemon::ids::{TrunkId, WorkerId};
@@ -61,7 +62,7 @@ pub(crate) struct Keeper {
     trunks: BTreeMap<TrunkId, Trunk>,
     /// What was said over the trunks and has not been answered.
     rounds: BTreeMap<u64, Round>,
-    checks: BTreeMap<u64, WorkerId>,
+    checks: Backlog,
     last_id: u64,
     /// Those that rest no more, and whose supervisors do not know yet.
     woken: Vec<WorkerId>,
@@ -89,7 +90,9 @@ struct Kept {
     unchecked: u32,
     /// Heartbeats that have passed since that began.
     late: u32,
-    /// How many may.
+    /// Of these, those in which it has waited for the machine.
+    held_up: u32,
+    /// How many others may pass.
     patience: u32,
     /// What `status` has said, when that was something new.
     status: Option<Exit>,
@@ -165,6 +168,7 @@ impl Keeper {
             check: None,
             unchecked,
             late: 0,
+            held_up: 0,
             patience: (1..LATE_BEATS).find(|beats| heartbeat * *beats >= status_timeout).unwrap_or(LATE_BEATS),
             status: None,
             lateness: Lateness::default(),
@@ -300,7 +304,7 @@ impl Keeper {
 
     /// The script has been called for a worker that rests.
     pub(crate) fn on_checked(&mut self, resources: &Resources, now: Instant, checked: &Checked, out: &mut Vec<Action>) {
-        let Some(id) = self.checks.remove(&checked.id) else { return };
+        let Some(id) = self.checks.end(now, checked.id) else { return };
         let Some(kept) = self.kept.get_mut(&id) else { return };
         kept.check = None;
         if kept.wakes.is_some() {
@@ -360,7 +364,7 @@ impl Keeper {
     fn forget(&mut self, id: WorkerId) -> Option<Kept> {
         let kept = self.kept.remove(&id)?;
         self.agenda.remove(&(kept.due, id));
-        kept.check.map(|check| self.checks.remove(&check));
+        kept.check.into_iter().for_each(|check| self.checks.forget(check));
         Some(kept)
     }
 
@@ -424,7 +428,10 @@ impl Keeper {
             if kept.wakes.is_some() {
                 // The script does not end: no reason to wait any longer.
                 self.let_go(id, cx.out);
-            } else if kept.is_stuck() || !kept.may_go_on(cx, is_up) || !kept.begin_round(resources, cx, id) {
+            } else if kept.is_stuck(cx, &self.checks)
+                || !kept.may_go_on(cx, is_up)
+                || !kept.begin_round(resources, cx, id)
+            {
                 self.wake(cx.now, id, cx.out);
             } else {
                 if kept.silent >= kept.duties.beats {
@@ -470,7 +477,7 @@ impl Keeper {
         let Some(supervisor) = resources.of_worker(id) else { return };
         self.last_id += 1;
         kept.check = Some(self.last_id);
-        self.checks.insert(self.last_id, id);
+        self.checks.add(self.last_id, id);
         let settings = supervisor.settings();
         cx.out.push(Action::Check {
             id: self.last_id,
@@ -532,9 +539,18 @@ impl Kept {
     }
 
     /// Whether the script takes too long. Asked once in a heartbeat.
-    const fn is_stuck(&mut self) -> bool {
-        self.late = if self.check.is_some() { self.late + 1 } else { 0 };
-        self.late >= self.patience
+    fn is_stuck(&mut self, cx: &mut Context<'_>, backlog: &Backlog) -> bool {
+        let Some(call) = self.check else {
+            (self.late, self.held_up) = (0, 0);
+            return false;
+        };
+        self.late += 1;
+        if backlog.holds_up(cx.now, call) {
+            self.held_up += 1;
+            self.lateness.note(cx.now, Some(cx.now - self.heartbeat * self.late));
+            cx.common.pace.note_busy(cx.now);
+        }
+        self.late - self.held_up >= self.patience
     }
 
     /// Whether it rests on though it has something to hear, or a node may be gone. Those that a majority answers wait for their turn.

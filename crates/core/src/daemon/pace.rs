@@ -7,12 +7,19 @@ use crate::time::{Duration, Instant};
 const FREE: u32 = 32;
 /// Beyond that there is one in this time: a hundred in a second take about a third of a processor.
 const STEP: Duration = Duration::from_millis(10);
+/// On a machine that cannot keep up, one in this time wakes that need not: its lease is safer with the main daemon, which goes first.
+const BUSY_STEP: Duration = Duration::from_millis(200);
+/// A machine counts as busy for so long after the last sign of that.
+const BUSY_FOR: Duration = Duration::from_secs(3);
 
 /// Of all resources of a node.
 #[derive(Debug, Default)]
 pub(crate) struct Pace {
     /// When the next one would begin, if none were free.
     next: Instant,
+    busy_until: Instant,
+    /// When the last one woke that need not.
+    woke: Instant,
 }
 
 impl Pace {
@@ -23,13 +30,19 @@ impl Pace {
         at.max(now)
     }
 
+    /// The machine cannot keep up.
+    pub(crate) fn note_busy(&mut self, now: Instant) {
+        self.busy_until = now + BUSY_FOR;
+    }
+
     /// Whether one may wake now that has rested, and need not: it takes as much as two that begin.
     pub(crate) fn may_wake(&mut self, now: Instant) -> bool {
         let at = self.next.max(now - STEP * FREE);
-        if at <= now {
-            self.next = at + STEP * 2;
+        let may = at <= now && now >= self.busy_until.min(self.woke + BUSY_STEP);
+        if may {
+            (self.next, self.woke) = (at + STEP * 2, now);
         }
-        at <= now
+        may
     }
 }
 
@@ -41,6 +54,15 @@ mod tests {
     const NOW: Instant = Instant::from_nanos(1_000_000_000_000);
 
     #[test]
+    fn few_wake_on_a_busy_machine_and_those_that_begin_do_not_wait_for_that() {
+        let mut pace = Pace::default();
+        pace.note_busy(NOW);
+        assert_eq!([0, 100, 200].map(|after| pace.may_wake(NOW + ms(after))), [true, false, true]);
+        assert_eq!(pace.turn(NOW + ms(200)), NOW + ms(200));
+        assert!((0..10).all(|_| pace.may_wake(NOW + s(3))));
+    }
+
+    #[test]
     fn a_few_begin_at_once_and_many_one_after_the_other() {
         let mut pace = Pace::default();
         for _ in 0..=FREE {
@@ -48,7 +70,7 @@ mod tests {
         }
         assert_eq!((pace.turn(NOW), pace.turn(NOW)), (NOW + ms(10), NOW + ms(20)));
         assert!(!pace.may_wake(NOW) && pace.may_wake(NOW + ms(400)), "who rests has time");
-        let mut pace = Pace { next: NOW + ms(30) };
+        let mut pace = Pace { next: NOW + ms(30), ..Pace::default() };
         // Whoever comes later waits behind those that wait already.
         assert_eq!(pace.turn(NOW + ms(5)), NOW + ms(30));
         // Long after that some are free again, as many as before.

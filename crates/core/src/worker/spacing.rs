@@ -10,6 +10,8 @@ const SLOW_TIMES: u32 = 8;
 const NOTABLE_PARTS: u32 = 8;
 /// It is called at every so manyth heartbeat at least: a machine that can do less than a sixteenth of it has too much to do for good.
 const MOST_BEATS: u32 = 16;
+/// A worker that has woken late takes the machine for busy during so many heartbeats.
+const BUSY_BEATS: u32 = 3;
 /// The longest time between two calls, unless a heartbeat is longer.
 const LONGEST: Duration = Duration::from_secs(60);
 
@@ -22,11 +24,19 @@ pub(crate) struct Spacing {
     /// It is called at every so manyth heartbeat.
     beats: u32,
     not_before: Instant,
+    /// Until then the machine is known to be busy, also where no call has been quick.
+    busy_until: Instant,
 }
 
 impl Default for Spacing {
     fn default() -> Self {
-        Self { answer: None, quickest: Duration::MAX, beats: 1, not_before: Instant::default() }
+        Self {
+            answer: None,
+            quickest: Duration::MAX,
+            beats: 1,
+            not_before: Instant::default(),
+            busy_until: Instant::default(),
+        }
     }
 }
 
@@ -43,13 +53,21 @@ impl Spacing {
             let known = if answer == self.answer { self.quickest } else { Duration::MAX };
             (self.answer, self.quickest) = (answer, took.min(known));
         }
-        let is_slow = took > heartbeat / NOTABLE_PARTS && took / SLOW_TIMES > self.quickest;
+        let is_slow =
+            took > heartbeat / NOTABLE_PARTS && (took / SLOW_TIMES > self.quickest || now - took < self.busy_until);
         let most = u32::try_from(LONGEST.as_nanos() / heartbeat.as_nanos().max(1)).unwrap_or(MOST_BEATS);
         let beats = if is_slow { self.beats * 2 } else { self.beats / 2 };
         self.beats = beats.clamp(1, most.clamp(1, MOST_BEATS));
         let later = heartbeat * (self.beats - 1);
         self.not_before = now + later;
         later
+    }
+
+    /// The worker has woken so late.
+    pub(crate) fn note_late(&mut self, now: Instant, late: Duration, heartbeat: Duration) {
+        if late > heartbeat / NOTABLE_PARTS {
+            self.busy_until = now + heartbeat * BUSY_BEATS;
+        }
     }
 
     /// Whether the machine is to be spared the next call for now.
@@ -75,6 +93,13 @@ mod tests {
         assert_eq!([ms(5); 5].map(&mut later), [7, 3, 1, 0, 0]);
         spacing.note(START, s(4), RUNS, s(1));
         assert!(spacing.spares_status(START + ms(999)) && !spacing.spares_status(START + s(1)));
+    }
+
+    #[test]
+    fn a_machine_that_was_busy_from_the_first_call_on_is_spared_too() {
+        let mut spacing = Spacing::default();
+        spacing.note_late(START, ms(200), s(1));
+        assert_eq!([1, 2, 9, 10].map(|at| spacing.note(START + s(at), ms(900), RUNS, s(1)).as_secs()), [1, 3, 1, 0]);
     }
 
     #[test]

@@ -17,7 +17,7 @@ const LASTS: Duration = Duration::from_secs(60);
 pub(crate) const MEASUREMENTS: &[Measurement] = &[Measurement {
     figures: &[
         Figure { name: "{N} with /bin/true: primaries that gave up", unit: "", goal: Some(0.0) },
-        Figure { name: "{N} with /bin/true: standbys that say they are late", unit: "", goal: None },
+        Figure { name: "{N} with /bin/true: standbys that are late", unit: "", goal: None },
         Figure { name: "{N} with /bin/true: all is as before after", unit: "s", goal: None },
     ],
     measure: |options: &Options| overload(options.resources),

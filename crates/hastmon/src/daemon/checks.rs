@@ -19,8 +19,8 @@ use crate::os::realtime::Starter;
 
 /// Calls in one packet: with paths and names as long as they may be they fill half of one.
 const MAX_TOGETHER: usize = 16;
-/// Packets that may wait for a checker that hangs. Beyond that the workers wake, and call the script themselves.
-const MAX_UNSENT: usize = 64;
+/// Packets that may wait for a checker on a busy machine: a call and its end for each resource. Beyond that the workers wake, and call the script themselves.
+const MAX_UNSENT: usize = 2 * hastmon_core::config::MAX_RESOURCES;
 /// A checker that says nothing for so long, though it has something to do, hangs: in the start of a script on a file system that does not answer,
 /// say. It speaks every second otherwise ([`checker`](crate::checker)). It is killed then.
 const SILENCE: Duration = Duration::from_secs(10);
