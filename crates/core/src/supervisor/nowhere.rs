@@ -65,6 +65,8 @@ impl Supervisor {
             (Role::Secondary, Some(Standby::Takes(_)) | None) => None,
             // Of a thousand that start together the last ones have theirs later than this.
             (Role::Primary, _) if self.waits_for_turn() => None,
+            // It has just taken over.
+            (Role::Primary, _) if self.worker().is_some() && (!self.is_settled() || lease.is_none()) => None,
             (_, Some(standby)) => Some(format!("this node {}", standby.in_words())),
             (Role::Primary, None) => {
                 let waits = lease.and_then(|lease| lease.waits.clone()).or_else(|| self.worker_is(now));

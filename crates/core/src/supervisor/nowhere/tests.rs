@@ -83,3 +83,12 @@ fn the_time_that_is_told_is_true_of_a_node_that_was_about_to_take_over() {
     let told = told_in(&mut bench, 5, State::Stopped, &lease).unwrap();
     assert!(told.starts_with("nobody has run it for 30.0s"), "{told}");
 }
+
+#[test]
+fn nobody_is_alarmed_in_the_moment_of_a_late_takeover() {
+    let mut bench = of(Role::Secondary, "");
+    let lease = LeaseReport { in_reach: 3, voters: 3, ..LeaseReport::default() };
+    assert_eq!(told_in(&mut bench, 30, State::Stopped, &lease), None);
+    bench.set_role(Role::Primary);
+    assert_eq!(told_in(&mut bench, 2, State::Stopped, &lease), None);
+}
