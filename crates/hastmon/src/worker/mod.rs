@@ -201,8 +201,6 @@ async fn run(life: &mut Life) {
         let actions = worker.handle(clock::now(), input);
         ended |= hands.carry_out(worker, actions);
         log::retry();
-        // What was said leaves before more is: the heap stays as large as it has ever been.
-        tokio::task::yield_now().await;
     }
     apart(|| end(hands, remains)).await;
 }
