@@ -97,7 +97,8 @@ impl Guardian {
         self.permit
     }
 
-    /// The lease was won, renewed, lost or given back. The lender waits no longer than it has promised, whatever the file says by now.
+    /// The lease was won or renewed; one that is lost ends now. `None`: there is none, and nothing is guarded.
+    /// The lender waits no longer than it has promised, whatever the file says by now.
     pub(crate) fn set_permit(&mut self, permit: Option<Permit>) {
         self.permit = permit;
         self.hooks.set_limits(permit.map_or(self.limits, |permit| self.limits.ending_within(permit.budget)));
@@ -203,6 +204,10 @@ impl Guardian {
             Stage::Open => self.close(now, EXPIRED.into()),
             Stage::Ending(tries) if tries.expired != Some(until) => {
                 (tries.expired, tries.again_at) = (Some(until), None);
+                if self.permit.is_some_and(|permit| now >= until + permit.budget) {
+                    // This process was frozen. The `stop` may have worked meanwhile: no reason yet to reboot.
+                    tries.since = now;
+                }
                 if !(is_off(Rule::KillAtEnd) && self.hooks.has(Hook::Stop)) {
                     self.stop(now, EXPIRED.into());
                 }

@@ -10,6 +10,7 @@ use crate::lease::{Grant, Voters};
 use crate::names::Names;
 use crate::pause::PauseRecord;
 use crate::time::{Duration, Instant};
+use crate::timing::terms;
 use crate::types::Role;
 use crate::worker::assignment::Assignment;
 
@@ -93,15 +94,45 @@ impl Assignment {
     }
 
     /// The worker before this one is gone. `was_killed`: it has not ended in order, and no daemon has seen that.
-    pub fn follow(&mut self, was_killed: bool, bequest: Option<Bequest>) {
+    pub fn follow(&mut self, now: Instant, was_killed: bool, bequest: Option<Bequest>) {
         let Some(part) = &mut self.lease else { return };
         // Its lease may be over at any moment. The record of the vote tells the same, unless that is lost.
         part.must_stop |= was_killed && part.keep_until.is_none() && part.pause.paused.is_none();
         // Only from the worker that was seen to wait: what an older one has left may be of another boot, with another clock.
         let has_met = part.promised.is_some() && !part.force;
-        if let Some(left) = bequest.filter(|left| has_met && left.voters == Voters::of(&self.resource).digest()) {
+        let is_current = |Grant { until, terms, .. }| part.keep_until <= Some(until) && until <= now + terms.lease;
+        // Other voters or times take new votes, and a candidate gets those sooner than a holder.
+        let is_same = |left: &Bequest| {
+            (left.voters, left.grant.terms) == (Voters::of(&self.resource).digest(), terms(&self.resource))
+        };
+        if let Some(left) = bequest.filter(|left| has_met && is_current(left.grant) && is_same(left)) {
             (part.grant, part.keep_until, part.promised) =
                 (Some(left.grant), Some(left.grant.until), Some(left.grant.terms.stop));
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::lease::Terms;
+    use crate::testing::{START, assignment, s};
+    use crate::worker::assignment::LeasePart;
+
+    #[test]
+    fn a_lease_is_inherited_only_if_it_is_the_one_that_runs_and_the_file_says_the_same() {
+        let part = LeasePart { keep_until: Some(START + s(1)), promised: Some(s(1)), ..LeasePart::default() };
+        let met = Assignment { lease: Some(part), ..assignment(Role::Primary, "") };
+        let (terms, voters) = (terms(&met.resource), Voters::of(&met.resource).digest());
+        let inherits = |until, terms, voters| {
+            let mut next = met.clone();
+            next.follow(START, false, Some(Bequest { grant: Grant { epoch: 7, until, terms }, voters }));
+            next != met
+        };
+        assert!(inherits(START + s(2), terms, voters));
+        assert!(!inherits(START, terms, voters), "of an older worker");
+        assert!(!inherits(START + s(9000), terms, voters), "of another boot");
+        assert!(!inherits(START + s(2), Terms { stop: s(77), ..terms }, voters));
+        assert!(!inherits(START + s(2), terms, !voters));
     }
 }

@@ -372,7 +372,7 @@ impl Worker {
         }
     }
 
-    /// Hands the lease to the guardian: the one place where votes become the right to run. A primary whose lease is over gives up its role.
+    /// Hands the lease to the guardian: here votes become the right to run. A primary whose lease is over gives up its role.
     fn mind_lease(&mut self, now: Instant) {
         let Some(members) = &mut self.members else { return };
         if matches!(self.duty, Duty::Secondary(_)) && self.base.state == State::Stopped {

@@ -93,8 +93,8 @@ impl Beginner {
             kernel.after(LOOKS_EVERY, self.pid, Happening::Wake(0));
             return Next::Waits;
         }
-        let host = kernel.host_mut(self.host);
-        self.assignment.follow(std::mem::take(&mut host.is_lock_left), host.bequest.take());
+        let (clock, host) = (kernel.clock(self.host), kernel.host_mut(self.host));
+        self.assignment.follow(clock, std::mem::take(&mut host.is_lock_left), host.bequest.take());
         let orphans = kernel.scripts_of_others(self.host, self.pid);
         let since = *self.ends_since.get_or_insert(now);
         let in_haste = self.assignment.in_haste;

@@ -139,3 +139,14 @@ fn the_lease_of_an_earlier_worker_starts_nothing() {
     guardian.set_permit(Some(Permit { epoch: None, until, budget: BUDGET }));
     assert!(!guardian.may_start(now));
 }
+
+#[test]
+fn a_stop_that_has_worked_while_the_process_was_frozen_is_no_failure() {
+    let mut bench = Bench::new(true);
+    bench.take(Step::Close);
+    bench.now = bench.until + BUDGET * 10;
+    bench.take(Step::Exit(0));
+    bench.take(Step::WaitMs(10));
+    bench.take(Step::Exit(0));
+    assert!(bench.told.is_some() && !bench.guardian.has_failed);
+}

@@ -77,7 +77,7 @@ impl Assignment {
 }
 
 /// What a worker needs to take part in the lease.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeasePart {
     /// The lease has been won for the primary that this worker is to be.
     pub grant: Option<Grant>,

@@ -245,7 +245,7 @@ async fn wait_for_predecessor(channel: &Channel, setup: &mut Setup) -> Option<(O
         let is_left = setup.lock.exists();
         match Pidfile::acquire(&setup.lock) {
             Ok(lock) => {
-                setup.assignment.follow(is_left, succession::inherit(&setup.lock));
+                setup.assignment.follow(clock::now(), is_left, succession::inherit(&setup.lock));
                 return Some((Some(lock), last_order));
             }
             Err(PidfileError::Held { pid, .. }) => {
