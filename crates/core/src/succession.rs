@@ -131,7 +131,7 @@ mod tests {
         };
         assert!(inherits(START + s(2), terms, voters));
         assert!(!inherits(START, terms, voters), "of an older worker");
-        assert!(!inherits(START + s(9000), terms, voters), "of another boot");
+        assert!(!inherits(START + terms.lease * 2, terms, voters), "of another boot");
         assert!(!inherits(START + s(2), Terms { stop: s(77), ..terms }, voters));
         assert!(!inherits(START + s(2), terms, !voters));
     }

@@ -300,6 +300,7 @@ impl Supervisor {
     pub(super) fn note_what_is_left(&mut self, exit: &WorkerExit) {
         let reports = |state| self.report.as_ref().is_some_and(|report| report.state == state);
         let (is_stopped, stop_failed) = (reports(State::Stopped), reports(State::Failed));
+        let has_found = reports(State::Run) || reports(State::Stopping);
         let nobody_follows = matches!(self.role, Role::Init | Role::Watchdog) && !self.leaving;
         let had_it_in_hand = match self.told {
             Role::Primary => true,
@@ -320,7 +321,7 @@ impl Supervisor {
                 // No votes are kept for what a primary was to stop: a pause that has come since changes nothing about that.
                 self.must_stop |= self.told == Role::Primary && self.role != Role::Primary;
                 // It may have been the only one to know of a lease from before the start of this daemon.
-                self.must_stop |= self.lease_until.is_none() && !self.is_paused() && !self.runs_by_force();
+                self.must_stop |= has_found && self.lease_until.is_none() && !self.is_paused() && !self.runs_by_force();
             }
             WorkerExit::Code(_) | WorkerExit::Signal(_) => {}
         }

@@ -163,8 +163,10 @@ mod tests {
     #[test]
     fn a_panic_gives_the_terminal_back_before_it_says_anything() {
         let program = std::env::current_exe().unwrap();
-        let test =
-            format!("{} --exact watch::terminal::tests::panics_on_purpose --ignored --nocapture", program.display());
+        let test = format!(
+            "{} --exact ctl::watch::terminal::tests::panics_on_purpose --ignored --nocapture",
+            program.display()
+        );
         let command = format!("stty -g; {test}; stty -g");
         let output = Command::new("script").args(["-qec", &command, "/dev/null"]).output().unwrap();
         let text = String::from_utf8(output.stdout).unwrap();
