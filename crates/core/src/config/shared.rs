@@ -27,7 +27,7 @@ pub(crate) const DIGEST: &str = "digest ";
 /// By this name the lines of what a resource is made of are compared, together.
 pub(crate) const PARTS: &str = "parts";
 
-/// The settings and their values, in a fixed order, each followed by [`END`]. One text: a daemon keeps it for each resource and each node.
+/// The settings and their values, in a fixed order, each followed by `END`. One text: a daemon keeps it for each resource and each node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Shared(Box<str>);
 
