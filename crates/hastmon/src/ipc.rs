@@ -137,10 +137,15 @@ pub(crate) fn worker_title(resource: &str, role: Role) -> String {
 ///
 /// # Errors
 /// There is no process for it.
-pub(crate) async fn start_self(starter: &Starter, title: &str, arguments: &[OsString]) -> io::Result<(Child, Channel)> {
+pub(crate) async fn start_self(
+    starter: &Starter,
+    title: &str,
+    arguments: &[OsString],
+    variable: Option<(&str, &str)>,
+) -> io::Result<(Child, Channel)> {
     let (ours, theirs) = pair()?;
     let mut command = Command::new(process::self_program()?);
-    command.arg0(title).args(arguments).stdin(Stdio::from(theirs)).process_group(0);
+    command.arg0(title).args(arguments).envs(variable).stdin(Stdio::from(theirs)).process_group(0);
     Ok((starter.start(command).await?, ours))
 }
 

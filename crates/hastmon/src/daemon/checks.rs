@@ -126,7 +126,7 @@ struct Life {
 impl Life {
     async fn run(&mut self, news: &mpsc::Sender<News>, starter: &Starter) -> io::Result<()> {
         // It ends by itself when this end of the channel is closed, and its calls with it.
-        let (mut checker, channel) = start_self(starter, TITLE, &[]).await?;
+        let (mut checker, channel) = start_self(starter, TITLE, &[], None).await?;
         let mut silent_since = clock::now();
         // What is being sent. It is heard meanwhile: each side might wait for the other otherwise.
         let mut packet: Option<Vec<ToChecker>> = None;

@@ -86,7 +86,7 @@ async fn live(setup: Setup, news: mpsc::Sender<News>, starter: Rc<Starter>) {
 
 /// One process, from its start to its end; how soon the next one is to follow.
 async fn feed(setup: &Setup, news: &mpsc::Sender<News>, starter: &Starter) -> io::Result<Duration> {
-    let (mut process, channel) = start_self(starter, TITLE, &[]).await?;
+    let (mut process, channel) = start_self(starter, TITLE, &[], None).await?;
     channel.send(setup, &[]).await?;
     let (armed, _) = channel.receive::<Armed>().await?.ok_or(io::ErrorKind::UnexpectedEof)?;
     let is_armed = armed.is_ok();

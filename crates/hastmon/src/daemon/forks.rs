@@ -17,7 +17,7 @@ use tokio::sync::{Mutex, Notify};
 use crate::forker::{Ended, Started, TITLE, ToForker};
 use crate::ipc::{Channel, pair, start_self};
 use crate::os::realtime::Starter;
-use crate::os::title;
+use crate::os::{heap, title};
 
 /// A forker answers within a millisecond, and on a machine that does more than it can within a second or two. One that has not after this time hangs, and
 /// every takeover with it: it is killed, and another one asked.
@@ -33,6 +33,7 @@ pub(super) struct Forks {
     starter: Rc<Starter>,
     /// How the forker starts this daemon again, if that is its business.
     again: Vec<OsString>,
+    realtime: bool,
     /// Held while one is started.
     forker: Mutex<Option<Rc<Forker>>>,
 }
@@ -56,8 +57,8 @@ pub(super) struct Fork {
 }
 
 impl Forks {
-    pub(super) fn new(starter: Rc<Starter>, again: Vec<OsString>) -> Self {
-        Self { starter, again, forker: Mutex::new(None) }
+    pub(super) fn new(starter: Rc<Starter>, again: Vec<OsString>, realtime: bool) -> Self {
+        Self { starter, again, realtime, forker: Mutex::new(None) }
     }
 
     /// This daemon ends in order: nobody shall start it again.
@@ -90,7 +91,9 @@ impl Forks {
             return Ok(Rc::clone(forker));
         }
         let arguments: Vec<OsString> = self.again.iter().cloned().chain([title::room().into()]).collect();
-        let (process, channel) = start_self(&self.starter, TITLE, &arguments).await?;
+        // With one heap for all threads, one that is realtime would wait for those that are not.
+        let sparing = heap::sparing().filter(|_| !self.realtime);
+        let (process, channel) = start_self(&self.starter, TITLE, &arguments, sparing).await?;
         let new = Rc::new(Forker { channel, turn: Mutex::new(()), is_lost: Cell::new(false), kill: Notify::new() });
         tokio::task::spawn_local(Rc::clone(&new).reap(process));
         *forker = Some(Rc::clone(&new));

@@ -86,7 +86,7 @@ impl Workers {
             feeder: None,
             manner,
             pidfile,
-            forks: Rc::new(Forks::new(starter, again)),
+            forks: Rc::new(Forks::new(starter, again, realtime)),
             realtime,
         }
     }

@@ -61,7 +61,11 @@ fn start_and_wait(
     let (mut ours, theirs) = UnixStream::pair()?;
     // Fits into the socket's buffer: it does not wait for a reader.
     ours.write_all(GREETING)?;
-    let mut child = Command::new(program).arg0(name).args(args).stdin(Stdio::from(OwnedFd::from(theirs))).spawn()?;
+    let mut child = super::heap::as_usual(&mut Command::new(program))
+        .arg0(name)
+        .args(args)
+        .stdin(Stdio::from(OwnedFd::from(theirs)))
+        .spawn()?;
     // The command, and with it our copy of the child's end, is gone: the end of the child is the end of the stream.
     let mut answer = [0; READY.len()];
     if ours.read_exact(&mut answer).is_ok() && answer == *READY {

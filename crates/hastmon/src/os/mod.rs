@@ -8,6 +8,7 @@ pub mod background;
 pub mod clock;
 pub mod file;
 pub mod filesystem;
+pub mod heap;
 pub mod host;
 pub mod init;
 pub mod lease_timer;

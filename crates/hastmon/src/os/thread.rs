@@ -11,8 +11,14 @@ use tokio::sync::oneshot;
 /// The system has no thread to give.
 pub async fn run<T: Send + 'static>(name: &'static str, work: impl FnOnce() -> T + Send + 'static) -> io::Result<T> {
     let (done, outcome) = oneshot::channel();
+    // It must not end while it is being detached: glibc may read its stack then, which is given back at once in a worker.
+    let (detached, may_end) = oneshot::channel::<()>();
     // Not joined: it may outlive the loop. Nobody may wait any more when it is done.
-    std::thread::Builder::new().name(name.to_owned()).spawn(move || drop(done.send(work())))?;
+    std::thread::Builder::new().name(name.to_owned()).spawn(move || {
+        drop(done.send(work()));
+        let _ = may_end.blocking_recv();
+    })?;
+    drop(detached);
     outcome.await.map_err(io::Error::other)
 }
 

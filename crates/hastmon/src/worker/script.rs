@@ -27,7 +27,7 @@ use super::orphan::{MARK, Notebook};
 use super::remains::Remains;
 use crate::fence;
 use crate::os::realtime::Starter;
-use crate::os::{process, reboot};
+use crate::os::{heap, process, reboot};
 use crate::parts;
 use crate::script_file::ScriptFile;
 
@@ -224,6 +224,7 @@ impl Scripts {
 
     /// Starts a process: at once, or when this one is realtime by the thread that is not.
     fn begin(&self, mut command: Command) -> Begun {
+        heap::as_usual(command.as_std_mut());
         match &self.starter {
             None => Begun::Now(command.spawn()),
             Some(starter) => Begun::Soon(Rc::clone(starter), Box::new(command)),

@@ -110,10 +110,12 @@ pub fn to_syslog() {
 }
 
 /// Offers the system's log again what it has not taken. To be called at each heartbeat, so that the end of a burst does not wait for the
-/// next event. Costs nothing when nothing waits.
+/// next event, and a thread that has ended leaves nothing. Costs nothing when nothing waits.
 pub fn retry() {
-    if let Sink::Syslog(syslog) = &mut *LOGGER.lock() {
-        syslog.drain();
+    match &mut *LOGGER.lock() {
+        Sink::Stderr => {}
+        Sink::Queue(queue) => queue.tidy(),
+        Sink::Syslog(syslog) => syslog.drain(),
     }
 }
 

@@ -40,6 +40,8 @@ struct State {
     lost: u64,
     /// There is a thread.
     has_thread: bool,
+    /// The last one, whose stack stays until it is joined.
+    thread: Option<thread::JoinHandle<()>>,
     /// It has taken lines and not yet written them all.
     writing: bool,
     /// No more lines will come.
@@ -49,6 +51,11 @@ struct State {
 impl State {
     const fn is_empty(&self) -> bool {
         self.pending.is_empty() && self.lost == 0
+    }
+
+    /// Only one that has written its last line is joined: another may be stuck for as long as its reader is.
+    fn join_ended(&mut self) {
+        let _ = self.thread.take_if(|_| !self.has_thread).map(thread::JoinHandle::join);
     }
 }
 
@@ -66,10 +73,16 @@ impl Queue {
         }
         let Ok(out) = self.out.try_clone() else { return };
         let shared = Arc::clone(&self.shared);
-        // The thread is not joined: it may be stuck for as long as its reader is.
+        state.join_ended();
         let thread = thread::Builder::new().name("log".to_owned()).stack_size(STACK_BYTES);
         let idle = if stays { Duration::MAX } else { IDLE };
-        state.has_thread = thread.spawn(move || write_while_lines_come(&shared, File::from(out), idle)).is_ok();
+        state.thread = thread.spawn(move || write_while_lines_come(&shared, File::from(out), idle)).ok();
+        state.has_thread = state.thread.is_some();
+    }
+
+    /// Gives back the memory of a thread that has ended.
+    pub(super) fn tidy(&self) {
+        self.shared.lock().join_ended();
     }
 
     /// Adds a line, which ends with its newline. Counts it as lost when there is no room.
