@@ -534,7 +534,14 @@ impl Claim {
         let refused = self.refusals.values().filter_map(|(refusal, heard)| Some((*heard + refusal.left()?).since(now)));
         let mut waits: alloc::vec::Vec<Duration> = refused.chain(core::iter::repeat_n(Duration::ZERO, open)).collect();
         waits.sort_unstable();
-        waits.get(missing.saturating_sub(1)).copied()
+        let hope = waits.get(missing.saturating_sub(1)).copied();
+        // A voter that still reads its record may be new as well, and then nobody has to wait.
+        let has_new = self.refusals.values().any(|(why, _)| matches!(why, Refusal::New { .. }));
+        let undecided = self.refusals.values().filter_map(|(why, heard)| match why {
+            Refusal::Waits { left } if has_new => Some((*heard + *left).since(now)),
+            _ => None,
+        });
+        hope.map(|hope| undecided.fold(hope, Duration::min))
     }
 
     /// Until when a majority carries the lease.

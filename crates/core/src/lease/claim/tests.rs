@@ -471,3 +471,16 @@ fn a_release_ends_what_was_kept() {
     assert!(claim.release(None, Duration::ZERO).is_some());
     assert_eq!((claim.kept(), claim.until()), (0, None));
 }
+
+#[test]
+fn a_new_cluster_asks_again_as_soon_as_its_last_voter_has_looked_for_a_record() {
+    let hope = |others: Refusal| {
+        let mut claim = claim();
+        let ask = stand(&mut claim, at(0));
+        claim.on_verdict(at(0), "a", &refused(&ask, 0, Refusal::Waits { left: s(1) }));
+        claim.on_verdict(at(0), "b", &refused(&ask, 0, others.clone()));
+        claim.on_verdict(at(0), "c", &refused(&ask, 0, others))
+    };
+    assert_eq!(hope(Refusal::New { left: s(10) }), Outcome::Lost(Some(s(1))));
+    assert_eq!(hope(bound(s(10))), Outcome::Lost(Some(s(10))));
+}
