@@ -30,6 +30,11 @@ pub const TITLE: &str = "hastmon status";
 /// behind at every call would take all descriptors. What is beyond that has nobody who reads it, and its worker is woken.
 const MAX_OPEN: usize = 16;
 
+/// Calls in one packet: with paths and names as long as they may be they fill half of one.
+pub(crate) const MAX_TOGETHER: usize = 16;
+/// After a full packet more are on their way, and so many ends are told together: to wake the main daemon costs more than what it does with them.
+const MAX_GATHERED: usize = 4 * MAX_TOGETHER;
+
 /// After a call has begun or ended it looks so soon whether another one has ended: to be told of each by a signal costs more than what is then done.
 const LOOK_FIRST: Duration = Duration::from_millis(2);
 /// While none ends it looks less and less often.
@@ -101,10 +106,12 @@ async fn serve(checker: &mut Checker) -> io::Result<()> {
     let channel = Channel::new(take_stdin()?)?;
     let (mut last_word, mut pause) = (clock::now(), LOOK_FIRST);
     loop {
-        let was_busy = !checker.running.is_empty();
+        let was_busy = !checker.running.is_empty() || !checker.ended.is_empty();
+        let mut more_follow = false;
         tokio::select! {
             heard = channel.receive::<Vec<ToChecker>>() => match heard? {
                 Some((orders, _)) => {
+                    more_follow = orders.len() == MAX_TOGETHER;
                     orders.into_iter().try_for_each(|order| checker.obey(order))?;
                     pause = LOOK_FIRST;
                 }
@@ -120,7 +127,8 @@ async fn serve(checker: &mut Checker) -> io::Result<()> {
         if !checker.ended.is_empty() {
             pause = LOOK_FIRST;
         }
-        if !checker.ended.is_empty() || (was_busy && clock::now().since(last_word) >= ALIVE_EVERY) {
+        let has_news = checker.ended.len() >= if more_follow { MAX_GATHERED } else { 1 };
+        if has_news || (was_busy && clock::now().since(last_word) >= ALIVE_EVERY) {
             last_word = clock::now();
             tell(&channel, &std::mem::take(&mut checker.ended)).await?;
         }

@@ -12,13 +12,11 @@ use hastmon_core::time::Instant;
 use tokio::sync::mpsc;
 
 use super::News;
-use crate::checker::{Call, TITLE, ToChecker};
+use crate::checker::{Call, MAX_TOGETHER, TITLE, ToChecker};
 use crate::ipc::{Manner, start_self};
 use crate::os::clock;
 use crate::os::realtime::Starter;
 
-/// Calls in one packet: with paths and names as long as they may be they fill half of one.
-const MAX_TOGETHER: usize = 16;
 /// Packets that may wait for a checker on a busy machine: a call and its end for each resource. Beyond that the workers wake, and call the script themselves.
 const MAX_UNSENT: usize = 2 * hastmon_core::config::MAX_RESOURCES;
 /// A checker that says nothing for so long, though it has something to do, hangs: in the start of a script on a file system that does not answer,
