@@ -232,7 +232,7 @@ impl Daemon {
         self.leave_some(&mut pass);
         self.give_turns(&mut pass);
         self.wake_resting(&mut pass);
-        self.forget_closed();
+        self.forget_closed(&out);
         if self.stopping && self.resources.is_empty() {
             out.push(Action::Exit);
         }
@@ -437,7 +437,6 @@ impl Daemon {
             if !self.stopping {
                 gone.forget_pause(&mut cx);
             }
-            self.sessions.retain(|_, session| session.resource != gone.settings().name);
         }
     }
 
@@ -459,18 +458,19 @@ impl Daemon {
 
     /// Whoever is told something by now does not rest any more.
     fn wake_resting(&mut self, pass: &mut Pass<'_>) {
-        self.keeper.deliver(pass.now, pass.out);
+        self.keeper.deliver(&mut Context { now: pass.now, common: &mut self.common, out: pass.out });
         for id in self.keeper.take_woken() {
             self.resources.touch_worker(id).into_iter().for_each(|supervisor| supervisor.on_woken(pass.now));
         }
         self.forget_gone(pass);
     }
 
-    /// Connections that were closed from here.
-    fn forget_closed(&mut self) {
-        if self.resources.connected() != self.sessions.len() {
-            let resources = &self.resources;
-            self.sessions.retain(|conn, _| resources.iter().any(|supervisor| supervisor.node_of(*conn).is_some()));
+    /// Connections that were closed from here. The loss of a host closes one of each resource, so none may cost a look at all others.
+    fn forget_closed(&mut self, out: &[Action]) {
+        for action in out {
+            if let Action::Close(conn) = action {
+                self.sessions.remove(conn);
+            }
         }
     }
 
@@ -491,9 +491,9 @@ impl Daemon {
         &self.resources
     }
 
-    /// The epoch of the lease of a resource, held here or not, as far as this node knows.
-    pub fn epoch_of(&self, name: &str) -> Option<u64> {
-        self.find(name).and_then(|(_, supervisor)| supervisor.epoch())
+    /// The resource of this name.
+    pub fn resource(&self, name: &str) -> Option<&Supervisor> {
+        self.find(name).map(|(_, supervisor)| supervisor)
     }
 
     /// Who may speak for whom is to be looked at again.

@@ -24,6 +24,8 @@ pub(crate) const CALM_BEATS: u32 = 3;
 pub(crate) const LEAST_HEARTBEAT: Duration = Duration::from_millis(100);
 /// A holder whose main daemon is silent wakes this part of a heartbeat before the end of its lease.
 const WAKE_PARTS: u32 = 2;
+/// Or this part of a long lease: the other nodes have closed its connections by then, and it has to call them again.
+const WAKE_LEASE_PARTS: u32 = 6;
 /// A worker that has woken by itself starts no script for this part of a heartbeat: its main daemon may have one running.
 pub(crate) const HOLD_PARTS: u32 = 8;
 /// Who misses a node calls it again after so many heartbeats at most, though that would call by itself.
@@ -33,8 +35,8 @@ pub(crate) const CALL_BEATS: u32 = 64;
 pub(crate) const FIRST_CALL_BEATS: u32 = 8;
 
 /// When a holder wakes whose lease ends then, unless it is renewed.
-pub(crate) fn wakes_at(end: Instant, heartbeat: Duration) -> Instant {
-    end - heartbeat / WAKE_PARTS
+pub(crate) fn wakes_at(end: Instant, heartbeat: Duration, lease: Duration) -> Instant {
+    end - (heartbeat / WAKE_PARTS).max(lease / WAKE_LEASE_PARTS)
 }
 
 /// What is done for a worker at each heartbeat.

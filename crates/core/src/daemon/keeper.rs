@@ -99,8 +99,10 @@ struct Kept {
     lateness: Lateness,
     /// It is to wake when it has its turn.
     has_news: bool,
-    /// It is to wake when the script is not being run for it any more, and to hear this then.
-    wakes: Option<Vec<Order>>,
+    /// What it hears when it wakes.
+    unheard: Vec<Order>,
+    /// It is to wake when the script is not being run for it any more.
+    wakes: bool,
 }
 
 #[derive(Debug)]
@@ -173,7 +175,8 @@ impl Keeper {
             status: None,
             lateness: Lateness::default(),
             has_news: false,
-            wakes: None,
+            unheard: Vec::new(),
+            wakes: false,
         };
         supervisor.on_rest(cx.now);
         self.agenda.insert((due, id));
@@ -283,7 +286,7 @@ impl Keeper {
 
     /// One more vote for the lease of a worker that rests, in the round that began then.
     fn on_vote(&mut self, resources: &mut Resources, cx: &mut Context<'_>, id: WorkerId, began: Instant) {
-        let Some(kept) = self.kept.get_mut(&id).filter(|kept| kept.wakes.is_none()) else { return };
+        let Some(kept) = self.kept.get_mut(&id).filter(|kept| !kept.wakes) else { return };
         let Some(held) = &kept.duties.lease else { return };
         let Some((_, votes)) = kept.votes.iter_mut().find(|(at, _)| *at == began) else { return };
         *votes += 1;
@@ -297,7 +300,7 @@ impl Keeper {
         }
         kept.told = until;
         let lateness = kept.lateness.worst(cx.now, kept.heartbeat);
-        let (lease, wake_at) = (Carried { epoch: held.ask.epoch, until }, wakes_at(until, kept.heartbeat));
+        let (lease, wake_at) = (Carried { epoch: held.ask.epoch, until }, wakes_at(until, kept.heartbeat, held.lease));
         resources.prolong_of(id).into_iter().for_each(|supervisor| supervisor.on_lease_kept(until, lateness));
         cx.out.push(Action::Carry { id, lease, wake_at });
     }
@@ -307,7 +310,7 @@ impl Keeper {
         let Some(id) = self.checks.end(now, checked.id) else { return };
         let Some(kept) = self.kept.get_mut(&id) else { return };
         kept.check = None;
-        if kept.wakes.is_some() {
+        if kept.wakes {
             return self.let_go(id, out);
         }
         // It was due a heartbeat before the next one, or more.
@@ -343,10 +346,10 @@ impl Keeper {
 
     /// A worker shall not rest any more.
     pub(crate) fn wake(&mut self, now: Instant, id: WorkerId, out: &mut Vec<Action>) {
-        let Some(kept) = self.kept.get_mut(&id).filter(|kept| kept.wakes.is_none()) else { return };
+        let Some(kept) = self.kept.get_mut(&id).filter(|kept| !kept.wakes) else { return };
         let Some(check) = kept.check else { return self.let_go(id, out) };
         // One call of the script at a time.
-        kept.wakes = Some(Vec::new());
+        kept.wakes = true;
         self.agenda.remove(&(kept.due, id));
         kept.due = now + kept.heartbeat / END_PARTS;
         self.agenda.insert((kept.due, id));
@@ -356,7 +359,7 @@ impl Keeper {
     fn let_go(&mut self, id: WorkerId, out: &mut Vec<Action>) {
         let Some(mut kept) = self.forget(id) else { return };
         out.push(Action::Order { id, order: Order::Wake { lease: kept.carried(), status: kept.status.take() } });
-        out.extend(kept.wakes.into_iter().flatten().map(|order| Action::Order { id, order }));
+        out.extend(kept.unheard.into_iter().map(|order| Action::Order { id, order }));
         self.woken.push(id);
     }
 
@@ -373,26 +376,38 @@ impl Keeper {
         out.extend(self.forget(id).and_then(|kept| kept.check).map(Action::EndCheck));
     }
 
-    /// An order wakes the worker first; it waits until no script is run for it.
-    pub(crate) fn deliver(&mut self, now: Instant, out: &mut Vec<Action>) {
-        if self.kept.is_empty() {
+    /// Orders to workers that rest go by the keeper.
+    pub(crate) fn deliver(&mut self, cx: &mut Context<'_>) {
+        let is_for_one = |action: &Action| matches!(action, Action::Order { .. } | Action::KillWorker(_));
+        if self.kept.is_empty() || !cx.out.iter().any(is_for_one) {
             return;
         }
-        for action in core::mem::take(out) {
+        for action in core::mem::take(cx.out) {
             match action {
                 Action::Order { id, order } if !matches!(order, Order::Rest { .. } | Order::Wake { .. }) => {
-                    self.wake(now, id, out);
-                    match self.kept.get_mut(&id).and_then(|kept| kept.wakes.as_mut()) {
-                        Some(orders) => orders.push(order),
-                        None => out.push(Action::Order { id, order }),
-                    }
+                    self.order(cx, id, order);
                 }
                 Action::KillWorker(id) => {
-                    self.on_worker_exit(id, out);
-                    out.push(action);
+                    self.on_worker_exit(id, cx.out);
+                    cx.out.push(action);
                 }
-                other => out.push(other),
+                other => cx.out.push(other),
             }
+        }
+    }
+
+    /// An order wakes the worker first, and waits until no script is run for it. A lost host is news for all workers in the same moment: beyond
+    /// the first ones they hear it in turn, or their scripts would leave no time for the takeovers.
+    fn order(&mut self, cx: &mut Context<'_>, id: WorkerId, order: Order) {
+        let Some(kept) = self.kept.get_mut(&id) else { return cx.out.push(Action::Order { id, order }) };
+        let is_repeated = matches!(order, Order::PrimarySilent { .. } | Order::PrimaryRuns);
+        let can_wait = is_repeated || matches!(order, Order::ServedBy(None) | Order::Complaint);
+        if kept.wakes || !can_wait || cx.common.pace.may_tell(cx.now) {
+            kept.unheard.push(order);
+            self.wake(cx.now, id, cx.out);
+        } else if !is_repeated && !kept.unheard.contains(&order) {
+            kept.unheard.push(order);
+            kept.has_news = true;
         }
     }
 
@@ -425,7 +440,7 @@ impl Keeper {
             let trunks = &self.trunks;
             let is_up =
                 |(id, _): &(TrunkId, u64)| trunks.get(id).is_some_and(|trunk| matches!(trunk.state, State::Up { .. }));
-            if kept.wakes.is_some() {
+            if kept.wakes {
                 // The script does not end: no reason to wait any longer.
                 self.let_go(id, cx.out);
             } else if kept.is_stuck(cx, &self.checks)
@@ -531,11 +546,8 @@ impl Kept {
     }
 
     fn may_be_early(&self) -> Duration {
-        match self.wakes {
-            Some(_) => Duration::ZERO,
-            None if self.keeps_step() => self.heartbeat / STEP_PARTS,
-            None => self.heartbeat / GROUP_PARTS,
-        }
+        let parts = if self.keeps_step() { STEP_PARTS } else { GROUP_PARTS };
+        if self.wakes { Duration::ZERO } else { self.heartbeat / parts }
     }
 
     /// Whether the script takes too long. Asked once in a heartbeat.

@@ -12,6 +12,11 @@ const BUSY_STEP: Duration = Duration::from_millis(200);
 /// A machine counts as busy for so long after the last sign of that.
 const BUSY_FOR: Duration = Duration::from_secs(3);
 
+/// So many workers that rest are told at once that their primary is gone,
+const FREE_NEWS: u32 = 128;
+/// and beyond that one in this time. Each calls its script at every heartbeat from then on.
+const NEWS_STEP: Duration = Duration::from_millis(50);
+
 /// Of all resources of a node.
 #[derive(Debug, Default)]
 pub(crate) struct Pace {
@@ -20,6 +25,8 @@ pub(crate) struct Pace {
     busy_until: Instant,
     /// When the last one woke that need not.
     woke: Instant,
+    /// When all of [`FREE_NEWS`] are free again.
+    news_free_at: Instant,
 }
 
 impl Pace {
@@ -28,6 +35,16 @@ impl Pace {
         let at = self.next.max(now - STEP * FREE);
         self.next = at + STEP;
         at.max(now)
+    }
+
+    /// Whether a worker that rests may be woken for news on which no takeover waits.
+    pub(crate) fn may_tell(&mut self, now: Instant) -> bool {
+        let next = self.news_free_at.max(now) + NEWS_STEP;
+        let may = next.since(now) <= NEWS_STEP * FREE_NEWS;
+        if may {
+            self.news_free_at = next;
+        }
+        may
     }
 
     /// The machine cannot keep up.

@@ -21,8 +21,6 @@ pub(crate) struct Resources {
     names: BTreeMap<String, usize>,
     workers: BTreeMap<WorkerId, usize>,
     agenda: BTreeSet<(Instant, usize)>,
-    /// How many nodes are connected, of all resources.
-    connected: usize,
     shortest_heartbeat: Option<Duration>,
     turns: Turns,
     /// Those that may have changed since.
@@ -33,7 +31,6 @@ pub(crate) struct Resources {
 struct Known {
     deadline: Option<Instant>,
     worker: Option<WorkerId>,
-    connected: usize,
     stage: Stage,
 }
 
@@ -137,14 +134,9 @@ impl Resources {
 
     fn look(&mut self, at: usize) {
         let (Some(supervisor), Some(known)) = (self.list.get(at), self.known.get_mut(at)) else { return };
-        let new = Known {
-            deadline: supervisor.next_deadline(),
-            worker: supervisor.worker(),
-            connected: supervisor.peers().count(),
-            stage: supervisor.stage(),
-        };
+        let new =
+            Known { deadline: supervisor.next_deadline(), worker: supervisor.worker(), stage: supervisor.stage() };
         let old = core::mem::replace(known, new.clone());
-        self.connected = self.connected - old.connected + new.connected;
         self.turns.note(at, old.stage, new.stage);
         if old.deadline != new.deadline {
             old.deadline.map(|deadline| self.agenda.remove(&(deadline, at)));
@@ -178,10 +170,5 @@ impl Resources {
     /// The shortest of all heartbeat intervals; `None` without resources.
     pub(crate) const fn shortest_heartbeat(&self) -> Option<Duration> {
         self.shortest_heartbeat
-    }
-
-    /// How many nodes are connected, of all resources.
-    pub(crate) const fn connected(&self) -> usize {
-        self.connected
     }
 }

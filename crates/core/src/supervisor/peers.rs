@@ -439,11 +439,6 @@ impl Peers {
         self.sessions.values().map(Box::as_ref)
     }
 
-    /// How many connections there are.
-    pub(crate) fn count(&self) -> usize {
-        self.sessions.len()
-    }
-
     /// What a node hears that says something.
     fn heard(&self, now: Instant, settings: &Resource, seq: u64, verdict: Option<Verdict>, here: Here) -> Heard {
         let Here { role, state, waits_for_turn, is_forced } = here;

@@ -59,7 +59,10 @@ impl Watch {
     /// Since when there is silence, if the worker is to be told of it now.
     pub(super) fn tell_silence(&mut self, now: Instant, settings: &Resource) -> Option<Instant> {
         self.deadline(settings).filter(|due| now >= *due)?;
-        self.told = Told::Silence(now);
-        self.heard
+        match core::mem::replace(&mut self.told, Told::Silence(now)) {
+            Told::Nothing | Told::Runs => self.heard,
+            // It was left to rest: its first complaint is due now, and it is not late.
+            Told::Silence(_) => self.heard.max(Some(now - complaint_after(settings, 1))),
+        }
     }
 }

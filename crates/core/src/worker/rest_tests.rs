@@ -36,12 +36,15 @@ fn offered(cluster: &mut Cluster) -> Option<Duties> {
 
 /// One that has been told to rest when it offered it, and has said that it does.
 fn resting(role: Role, up: &[&str]) -> Cluster {
-    let mut cluster = calm(role, up, "");
+    rest(calm(role, up, ""))
+}
+
+fn rest(mut cluster: Cluster) -> Cluster {
     while offered(&mut cluster).is_none() {
         cluster.wait(ms(100));
     }
     cluster.order(Order::Rest { lease: None });
-    assert!(cluster.take().iter().any(|(_, action)| *action == Action::Tell(ToDaemon::Alive)), "{role}");
+    assert!(cluster.take().iter().any(|(_, action)| *action == Action::Tell(ToDaemon::Alive)));
     cluster
 }
 
@@ -300,4 +303,11 @@ fn what_is_told_of_the_votes_while_it_rests_is_so() {
     assert_eq!((offered(&mut cluster), cluster.lease().votes), (None, 3), "its vote has not run out");
     cluster.wait(s(10));
     assert_eq!((offered(&mut cluster).is_some(), cluster.lease().votes), (true, 2));
+}
+
+#[test]
+fn a_long_lease_leaves_its_holder_time_to_call_the_others_again_when_its_daemon_is_silent() {
+    let cluster = rest(calm(Role::Primary, &["b", "c"], "lease 12"));
+    let (lease, wakes) = cluster.bench.worker.sleep().unwrap().lease.unwrap();
+    assert_eq!(lease.until.since(wakes), s(2));
 }

@@ -44,7 +44,8 @@ impl Worker {
 
     /// When its lease makes it wake, unless that is renewed in its place.
     fn lease_wakes(&self) -> Option<Instant> {
-        Some(rest::wakes_at(self.members.as_deref()?.lease_ends()?, self.base.heartbeat()))
+        let members = self.members.as_deref()?;
+        Some(rest::wakes_at(members.lease_ends()?, self.base.heartbeat(), members.claim().terms().lease))
     }
 
     /// When it wakes, whatever is done for it.

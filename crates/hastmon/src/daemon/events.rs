@@ -88,7 +88,7 @@ impl Events {
 
     fn record_of(&mut self, daemon: &Daemon, at: Instant, resource: Option<&str>, event: Event) -> Record {
         self.seq += 1;
-        let epoch = resource.and_then(|name| daemon.epoch_of(name));
+        let epoch = resource.and_then(|name| daemon.resource(name)?.epoch());
         Record::new(clock::unix_time_ms(at), self.seq, &daemon.config().node, resource, epoch, event)
     }
 
@@ -121,10 +121,8 @@ impl Events {
 
 /// The script that is told of the events of a resource; of one that has left the configuration, that of the whole file.
 fn script_for<'a>(daemon: &'a Daemon, resource: Option<&str>) -> Option<&'a str> {
-    let settings = daemon.resources().iter().map(|supervisor| supervisor.settings());
-    let of_resource = settings.into_iter().find(|settings| resource == Some(settings.name.as_str()));
-    match of_resource {
-        Some(settings) => settings.notify.as_deref(),
+    match resource.and_then(|name| daemon.resource(name)) {
+        Some(supervisor) => supervisor.settings().notify.as_deref(),
         None => daemon.config().notify.as_deref(),
     }
 }

@@ -516,7 +516,7 @@ impl Shell {
 
     /// Calls the fence script of a resource for a node.
     fn fence(&mut self, daemon: &Daemon, name: &str, node: String) {
-        let settings = daemon.resources().iter().map(Supervisor::settings).find(|settings| settings.name == name);
+        let settings = daemon.resource(name).map(Supervisor::settings);
         let Some((resource, path)) = settings.and_then(|settings| Some((settings.clone(), settings.fence.clone()?)))
         else {
             return;

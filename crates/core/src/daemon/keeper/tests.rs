@@ -330,6 +330,38 @@ fn a_main_daemon_that_was_late_itself_hears_a_sleeping_holder_before_it_replaces
     assert!(is_killed(&bench), "it has not");
 }
 
+/// As if many other workers had just been woken.
+fn crowd(bench: &mut DaemonBench) {
+    let (pace, later) = (&mut bench.daemon.common.pace, bench.now + s(2));
+    while pace.may_tell(later) {}
+    while pace.may_wake(later) {}
+}
+
+#[test]
+fn in_a_crowd_a_standby_hears_of_complaints_once_and_before_the_order_that_cannot_wait() {
+    let mut bench = resting(Role::Secondary);
+    crowd(&mut bench);
+    let watchdog = bench.peer("c", Role::Watchdog, 100, Of::Unknown);
+    (0..3).for_each(|_| bench.said(watchdog, &Said::Complaint { released: false }));
+    assert_eq!(bench.orders(), []);
+    bench.said(watchdog, &Said::Complaint { released: true });
+    let orders = bench.orders();
+    assert!(matches!(orders[..], [Order::Wake { .. }, Order::Complaint, Order::Stand { .. }]), "{orders:?}");
+}
+
+#[test]
+fn in_a_crowd_a_watchdog_hears_of_silence_later_and_does_not_take_itself_for_late() {
+    let mut bench = resting_with(Role::Watchdog, &Duties { status: None, ..duties(Role::Watchdog) });
+    bench.reports(Of::Run, None);
+    crowd(&mut bench);
+    bench.peer("b", Role::Primary, 1, Of::Run);
+    let heard = bench.now;
+    bench.wait(s(2));
+    assert_eq!(bench.orders(), []);
+    bench.wait(s(1));
+    assert_eq!(bench.orders(), [wake(None), Order::PrimarySilent { since: heard + s(1) }]);
+}
+
 // At the other end
 
 fn greeting(node: &str, resource: &str) -> List {

@@ -105,8 +105,7 @@ impl Metrics {
 
     /// What is no longer in the configuration is not measured any more.
     pub(super) fn forget_gone(&mut self, daemon: &Daemon) {
-        self.resources
-            .retain(|name, _| daemon.resources().iter().any(|supervisor| supervisor.settings().name == *name));
+        self.resources.retain(|name, _| daemon.resource(name).is_some());
     }
 
     /// All of it, as a collector reads it.
