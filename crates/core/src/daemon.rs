@@ -36,6 +36,7 @@ pub(crate) mod pace;
 mod reloads;
 mod requests;
 mod resources;
+mod trunks;
 pub(crate) mod turns;
 
 pub use action::Action;
@@ -289,9 +290,9 @@ impl Daemon {
                 }
             }
             Input::WorkerStarted(id, pid) => self.on_worker_started(pass, id, pid),
-            Input::TrunkUp(id) => self.keeper.on_trunk_up(id),
+            Input::TrunkUp(id) => self.keeper.trunks.on_up(id),
             Input::TrunkSaid(id, message) => self.on_trunk_said(pass, id, &message),
-            Input::TrunkLost(id) => self.keeper.on_trunk_lost(now, id),
+            Input::TrunkLost(id) => self.keeper.trunks.on_lost(now, id),
             Input::Way(by, report) => self.on_way(pass, by, report),
             Input::Checked(checked) => {
                 let ended = checked.iter();
@@ -545,7 +546,7 @@ impl Daemon {
 fn has_reporter(resources: &Resources, keeper: &Keeper, by: Reporter) -> bool {
     match by {
         Reporter::Worker(id) => resources.of_worker(id).is_some(),
-        Reporter::Trunk(id) => keeper.has_trunk(id),
+        Reporter::Trunk(id) => keeper.trunks.is_up(id),
     }
 }
 

@@ -125,7 +125,7 @@ impl Daemon {
 
     /// Trunks whose keys or addresses are in no settings any more, of this node and of others.
     pub(super) fn close_outdated_trunks(&mut self, pass: &mut Pass<'_>) {
-        self.keeper.on_reload(&self.resources, pass.out);
+        self.keeper.trunks.on_reload(&self.resources, pass.out);
         self.distrust_trunks();
         let is_good = |key: &Option<Key>, trunk: &Trunk| {
             let is_same = Key::is_same(key.as_ref(), trunk.key.as_ref());

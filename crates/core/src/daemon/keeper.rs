@@ -13,7 +13,7 @@ use alloc::vec::Vec;
 use core::ops::RangeInclusive;
 
 use super::backlog::Backlog;
-use crate::config::{Address, Key, Resource};
+use super::trunks::Trunks;
 use crate::daemon::action::Action;
 use crate::daemon::ids::{TrunkId, WorkerId};
 use crate::daemon::input::Checked;
@@ -23,12 +23,10 @@ use crate::failures::{said_by_parts, why_not_ready};
 use crate::hooks::{Exit, Hook, Outcome};
 use crate::lateness::Lateness;
 use crate::lease::rules::{Rule, is_off};
-use crate::rest::{Carried, Duties, Session, wakes_at};
-use crate::supervisor::peers::silence_limit;
+use crate::rest::{Carried, Duties, wakes_at};
 use crate::supervisor::{Context, Supervisor};
 use crate::time::{Duration, Instant, next_beat};
-use crate::wire::VERSION;
-use crate::wire::trunk::{Greeting, MAX_SESSIONS, Sessions};
+use crate::wire::trunk::Sessions;
 use crate::worker::order::Order;
 
 /// What is due within this part of a heartbeat is done at once: fewer and larger messages, and a process that stays at its work.
@@ -49,19 +47,13 @@ const LATE_BEATS: u32 = 3;
 const END_PARTS: u32 = 4;
 /// Rounds whose answers still count: those that a lease of usual length may wait for.
 const MAX_ROUNDS: usize = 4;
-/// Trunks: one to each node for each key. Resources whose keys would need more do not rest.
-const MAX_TRUNKS: usize = 64;
-/// A trunk that could not be opened, or broke, is opened again after this pause.
-const TRUNK_PAUSE: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
 pub(crate) struct Keeper {
     kept: BTreeMap<WorkerId, Kept>,
     /// When something is due for each of them.
     agenda: BTreeSet<(Instant, WorkerId)>,
-    trunks: BTreeMap<TrunkId, Trunk>,
-    /// What was said over the trunks and has not been answered.
-    rounds: BTreeMap<u64, Round>,
+    pub(super) trunks: Trunks,
     checks: Backlog,
     last_id: u64,
     /// Those that rest no more, and whose supervisors do not know yet.
@@ -105,29 +97,6 @@ struct Kept {
     wakes: bool,
 }
 
-#[derive(Debug)]
-struct Trunk {
-    address: Address,
-    key: Option<Key>,
-    /// How long the other daemon may take to answer. On a busy machine that is long, and to call it lost would wake many workers there.
-    patience: Duration,
-    state: State,
-}
-
-#[derive(Debug)]
-enum State {
-    Opening,
-    Up { waits_since: Option<Instant> },
-    Down { again: Instant },
-}
-
-#[derive(Debug)]
-struct Round {
-    trunk: TrunkId,
-    began: Instant,
-    said_for: Vec<(WorkerId, u64)>,
-}
-
 impl Keeper {
     /// A worker may rest. It is told to, if all that it does can be done for it.
     pub(crate) fn on_may_rest(
@@ -145,8 +114,9 @@ impl Keeper {
         };
         let settings = supervisor.settings();
         let me = supervisor.peers().me();
+        let is_used = |id| self.kept.values().flat_map(|kept| &kept.sessions).any(|(trunk, _)| *trunk == id);
         let found =
-            duties.sessions.iter().map(|session| Some((self.trunk_to(cx, session, settings, me)?, session.number)));
+            duties.sessions.iter().map(|to| Some((self.trunks.to(cx, &to.address, settings, me, is_used)?, to.number)));
         // All are asked for at once, though one that is missing is reason enough to wait.
         let found: Vec<Option<(TrunkId, u64)>> = found.collect();
         let Some(sessions) = found.into_iter().collect::<Option<Vec<_>>>() else { return };
@@ -184,81 +154,6 @@ impl Keeper {
         cx.out.push(Action::Order { id, order: Order::Rest { lease: None } });
     }
 
-    /// The trunk to the node of a connection, if it is up; otherwise it is opened.
-    fn trunk_to(&mut self, cx: &mut Context<'_>, to: &Session, settings: &Resource, me: &str) -> Option<TrunkId> {
-        let is_it = |trunk: &Trunk| trunk.address == to.address && trunk.key == settings.key;
-        if let Some((id, trunk)) = self.trunks.iter().find(|(_, trunk)| is_it(trunk)) {
-            let id = *id;
-            match trunk.state {
-                State::Up { .. } => return Some(id),
-                State::Opening => return None,
-                State::Down { again } if cx.now < again => return None,
-                State::Down { .. } => _ = self.trunks.remove(&id),
-            }
-        }
-        if self.trunks.len() >= MAX_TRUNKS {
-            self.close_unused(cx);
-        }
-        if self.trunks.len() < MAX_TRUNKS {
-            let id = TrunkId(cx.new_id());
-            let (address, key, timeout) = (to.address.clone(), settings.key.clone(), settings.timeout);
-            let greeting =
-                Greeting { version: VERSION.into(), node: me.into(), resource: settings.name.clone() }.encode();
-            cx.out.push(Action::OpenTrunk { id, address: address.clone(), key: key.clone(), timeout, greeting });
-            self.trunks.insert(id, Trunk { address, key, patience: silence_limit(settings), state: State::Opening });
-        }
-        None
-    }
-
-    fn close_unused(&mut self, cx: &mut Context<'_>) {
-        let used: BTreeSet<TrunkId> =
-            self.kept.values().flat_map(|kept| &kept.sessions).map(|(trunk, _)| *trunk).collect();
-        self.keep_trunks(cx.out, |id, _| used.contains(&id));
-    }
-
-    /// Closes the other trunks. What was said over them will not be answered.
-    fn keep_trunks(&mut self, out: &mut Vec<Action>, is_needed: impl Fn(TrunkId, &Trunk) -> bool) {
-        self.trunks.retain(|id, trunk| {
-            let is_needed = is_needed(*id, trunk);
-            if !is_needed {
-                out.push(Action::CloseTrunk(*id));
-            }
-            is_needed
-        });
-        let trunks = &self.trunks;
-        self.rounds.retain(|_, round| trunks.contains_key(&round.trunk));
-    }
-
-    /// Whether there still is such a trunk.
-    pub(crate) fn has_trunk(&self, id: TrunkId) -> bool {
-        self.trunks.get(&id).is_some_and(|trunk| matches!(trunk.state, State::Up { .. }))
-    }
-
-    /// A trunk is up.
-    pub(crate) fn on_trunk_up(&mut self, id: TrunkId) {
-        if let Some(trunk) = self.trunks.get_mut(&id) {
-            trunk.state = State::Up { waits_since: None };
-        }
-    }
-
-    /// A new configuration: trunks are closed that no resource needs any more, and their keys forgotten.
-    pub(crate) fn on_reload(&mut self, resources: &Resources, out: &mut Vec<Action>) {
-        self.keep_trunks(out, |_, trunk| {
-            resources
-                .iter()
-                .map(Supervisor::settings)
-                .any(|settings| settings.key == trunk.key && settings.addresses().any(|to| *to == trunk.address))
-        });
-    }
-
-    /// A trunk could not be opened, or is gone. Those for whom something is said over it wake at their next heartbeats, or later.
-    pub(crate) fn on_trunk_lost(&mut self, now: Instant, id: TrunkId) {
-        if let Some(trunk) = self.trunks.get_mut(&id) {
-            trunk.state = State::Down { again: now + TRUNK_PAUSE };
-        }
-        self.rounds.retain(|_, round| round.trunk != id);
-    }
-
     /// A node has answered what was said over a trunk.
     pub(crate) fn on_changed(
         &mut self,
@@ -267,13 +162,7 @@ impl Keeper {
         id: TrunkId,
         changed: &Sessions,
     ) {
-        let Some(trunk) = self.trunks.get_mut(&id) else { return };
-        let Some(round) = self.rounds.remove(&changed.round).filter(|round| round.trunk == id) else { return };
-        if let State::Up { waits_since } = &mut trunk.state {
-            *waits_since = None;
-        }
-        // What was said before that will not be answered any more.
-        self.rounds.retain(|number, round| round.trunk != id || *number > changed.round);
+        let Some(round) = self.trunks.on_answer(id, changed.round) else { return };
         let changed: BTreeSet<u64> = changed.numbers.iter().copied().collect();
         for (worker, session) in round.said_for {
             if changed.contains(&session) {
@@ -417,16 +306,12 @@ impl Keeper {
     }
 
     pub(crate) fn next_deadline(&self) -> Option<Instant> {
-        let silence = self.trunks.values().filter_map(|trunk| match trunk.state {
-            State::Up { waits_since: Some(since) } => Some(since + trunk.patience),
-            State::Up { waits_since: None } | State::Opening | State::Down { .. } => None,
-        });
-        self.agenda.first().map(|(due, _)| *due).into_iter().chain(silence).min()
+        self.agenda.first().map(|(due, _)| *due).into_iter().chain(self.trunks.next_deadline()).min()
     }
 
     /// Does what is due.
     pub(crate) fn on_timer(&mut self, resources: &mut Resources, cx: &mut Context<'_>) {
-        self.drop_silent(cx);
+        self.trunks.drop_silent(cx);
         if self.agenda.first().is_none_or(|(due, _)| *due > cx.now) {
             return;
         }
@@ -437,9 +322,7 @@ impl Keeper {
             if due > cx.now + kept.may_be_early() {
                 break;
             }
-            let trunks = &self.trunks;
-            let is_up =
-                |(id, _): &(TrunkId, u64)| trunks.get(id).is_some_and(|trunk| matches!(trunk.state, State::Up { .. }));
+            let is_up = |(id, _): &(TrunkId, u64)| self.trunks.is_up(*id);
             if kept.wakes {
                 // The script does not end: no reason to wait any longer.
                 self.let_go(id, cx.out);
@@ -463,20 +346,7 @@ impl Keeper {
             }
         }
         for (trunk, sessions) in said {
-            self.say(cx, trunk, &sessions);
-        }
-    }
-
-    fn say(&mut self, cx: &mut Context<'_>, id: TrunkId, said_for: &[(WorkerId, u64)]) {
-        for said_for in said_for.chunks(MAX_SESSIONS) {
-            self.last_id += 1;
-            let round = self.last_id;
-            let numbers = said_for.iter().map(|(_, session)| *session).collect();
-            cx.out.push(Action::SayOnTrunk { id, message: Sessions { round, numbers }.encode() });
-            self.rounds.insert(round, Round { trunk: id, began: cx.now, said_for: said_for.to_vec() });
-        }
-        if let Some(Trunk { state: State::Up { waits_since }, .. }) = self.trunks.get_mut(&id) {
-            waits_since.get_or_insert(cx.now);
+            self.trunks.say(cx, trunk, &sessions);
         }
     }
 
@@ -502,19 +372,6 @@ impl Keeper {
             role: supervisor.role(),
             epoch: kept.duties.lease.as_ref().map(|held| held.ask.epoch),
         });
-    }
-
-    fn drop_silent(&mut self, cx: &mut Context<'_>) {
-        let is_silent = |trunk: &Trunk| match trunk.state {
-            State::Up { waits_since: Some(since) } => cx.now.since(since) >= trunk.patience,
-            State::Up { waits_since: None } | State::Opening | State::Down { .. } => false,
-        };
-        let silent: Vec<TrunkId> =
-            self.trunks.iter().filter(|(_, trunk)| is_silent(trunk)).map(|(id, _)| *id).collect();
-        for id in silent {
-            cx.out.push(Action::CloseTrunk(id));
-            self.on_trunk_lost(cx.now, id);
-        }
     }
 }
 

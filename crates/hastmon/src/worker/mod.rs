@@ -5,13 +5,14 @@ mod alone;
 mod files;
 mod links;
 mod orphan;
+mod predecessor;
 mod promises;
 mod remains;
 pub(crate) mod script;
 mod sleep;
+mod to_daemon;
 mod watch;
 
-use std::collections::VecDeque;
 use std::io;
 use std::os::fd::OwnedFd;
 use std::path::Path;
@@ -21,11 +22,10 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use hastmon_core::event::Event;
 use hastmon_core::hooks::Hook;
 use hastmon_core::succession::{Succession, Waiting};
 use hastmon_core::ways::Report;
-use hastmon_core::worker::{Action, Assignment, Farewell, Input, Order, OriginalInput, ToDaemon, Worker};
+use hastmon_core::worker::{Action, Assignment, Farewell, Input, Order, OriginalInput, Worker};
 use rustix::process::Signal;
 use tokio::runtime::Runtime;
 use tokio::sync::mpsc;
@@ -35,15 +35,16 @@ use self::files::Files;
 use self::links::{Introduction, Links};
 use self::orphan::Notebook;
 pub(crate) use self::orphan::remove_harmless_note;
+use self::predecessor::wait_for_predecessor;
 use self::promises::Promises;
 use self::remains::Remains;
 use self::script::Scripts;
 pub(crate) use self::script::{exit_of, how_ended, why_not_started};
 use self::sleep::Sleeper;
+use self::to_daemon::Daemon;
 use self::watch::Watcher;
 use crate::ipc::{Channel, FromWorker, Setup, ToWorker};
 use crate::log_event;
-use crate::os::pidfile::{Pidfile, PidfileError};
 use crate::os::realtime::Starter;
 use crate::os::{clock, log, process, realtime, sysexits};
 use crate::succession::{self, Meeting};
@@ -56,18 +57,8 @@ const MAX_NEWS: usize = 64;
 /// runtime's own number takes 12 kB.
 const EVENTS_AT_ONCE: usize = 64;
 
-/// Events that may wait for the daemon to hear them: a few failovers. Beyond that they are in the log alone, and counted.
-const MAX_UNSENT: usize = 64;
-/// As many of them go into one packet, if they have all come in one turn. Sixteen of the largest events fill half of one.
-const MAX_TOGETHER: usize = 16;
-
 /// At its end a worker waits so long for the daemon to hear its last words.
 const FAREWELL_TIME: Duration = Duration::from_secs(1);
-
-/// A worker that waits for its predecessor to end looks so often.
-const LOCK_RETRY: Duration = Duration::from_millis(50);
-/// It repeats that it waits, so that it is found in today's log.
-const TELL_AGAIN: Duration = Duration::from_secs(60);
 
 /// Where the tasks of a worker tell their news. Boxed: a line sets room aside for many.
 pub(crate) type News = mpsc::Sender<Box<Input>>;
@@ -233,70 +224,6 @@ fn begin_realtime() -> io::Result<Starter> {
     Ok(starter)
 }
 
-/// A worker whose daemon was killed waits for its successor, or stops its resource before it ends. Its successor waits for that, and says so when
-/// it lasts; `None` when it is told to end meanwhile. Once it has said that what runs goes on, that is its own business: it begins, and then hears the
-/// order to end. The lock keeps other workers of the resource from acting on this node; where it cannot be had (on a read-only or full disk, say) it is
-/// better to go on without than not at all.
-async fn wait_for_predecessor(channel: &Channel, setup: &mut Setup) -> Option<(Option<Pidfile>, Option<Order>)> {
-    let mut told = None;
-    let (mut has_taken_over, mut is_alone, mut last_order) = (false, false, None);
-    for number in 0.. {
-        // A worker that ends in order removes it.
-        let is_left = setup.lock.exists();
-        match Pidfile::acquire(&setup.lock) {
-            Ok(lock) => {
-                setup.assignment.follow(clock::now(), is_left, succession::inherit(&setup.lock));
-                return Some((Some(lock), last_order));
-            }
-            Err(PidfileError::Held { pid, .. }) => {
-                if let Some(waiting) = succession::read(&setup.lock) {
-                    let next = setup.assignment.succeed(&waiting);
-                    succession::answer(&setup.lock, next, number);
-                    has_taken_over |= next == Succession::GoesOn;
-                    told.get_or_insert_with(clock::now);
-                }
-                if told.is_none_or(|at| clock::now().since(at) >= TELL_AGAIN) {
-                    told = Some(clock::now());
-                    let pid = pid.map_or_else(|| "?".to_string(), |pid| pid.to_string());
-                    ::log::warn!(
-                        target: &setup.assignment.resource.name,
-                        "an earlier worker (pid {pid}) has not ended and the resource MAY STILL RUN on this node: waiting for it"
-                    );
-                }
-            }
-            Err(error) => {
-                ::log::warn!(target: &setup.assignment.resource.name, "going on without a lock against a second worker: {error}");
-                return Some((None, last_order));
-            }
-        }
-        if is_alone || last_order.is_some() {
-            tokio::time::sleep(LOCK_RETRY).await;
-            continue;
-        }
-        match tokio::time::timeout(LOCK_RETRY, channel.receive::<ToWorker>()).await {
-            Err(_) => {}
-            Ok(Ok(Some((ToWorker::Source(source), _)))) => setup.source = source,
-            Ok(Ok(Some((ToWorker::Feeder(feeder), _)))) => setup.feeder = feeder,
-            // It has none yet, and has not looked yet.
-            Ok(Ok(Some((ToWorker::RenewLock(_) | ToWorker::LookAgain, _)))) => {}
-            Ok(Ok(Some((ToWorker::Serve { link, .. }, _)))) => {
-                // Closed unserved; the primary comes again.
-                let _ = channel.try_send(&[FromWorker::Said(ToDaemon::PrimaryGone(link))]);
-            }
-            Ok(Ok(Some((ToWorker::Order(order), _)))) => {
-                let last = order.clone();
-                if !setup.assignment.hear(order) {
-                    last_order = has_taken_over.then_some(last);
-                    last_order.as_ref()?;
-                }
-            }
-            Ok(Ok(None | Some((ToWorker::Setup(_), _))) | Err(_)) if has_taken_over => is_alone = true,
-            Ok(Ok(None | Some((ToWorker::Setup(_), _))) | Err(_)) => return None,
-        }
-    }
-    None
-}
-
 /// To be called while the lock is held.
 fn open_notebook(path: &Path, resource: &str) -> Option<Notebook> {
     Notebook::open(path)
@@ -308,94 +235,6 @@ fn open_notebook(path: &Path, resource: &str) -> Option<Notebook> {
             );
         })
         .ok()
-}
-
-/// The main daemon, as seen from here.
-struct Daemon {
-    /// `None` when it is gone.
-    channel: Option<Channel>,
-    /// What it has had no room for yet. Bounded: only the newest report is kept, a primary that comes is told of only by the daemon itself,
-    /// and events only while there are few.
-    unsent: VecDeque<FromWorker>,
-    /// Events that it had no room for and does not know of.
-    lost: u64,
-}
-
-impl Daemon {
-    const fn new(channel: Channel) -> Self {
-        Self { channel: Some(channel), unsent: VecDeque::new(), lost: 0 }
-    }
-
-    /// Tells of an event, if there is room.
-    fn tell_event(&mut self, event: Event) {
-        if self.channel.is_none() {
-            return;
-        }
-        if self.unsent.len() >= MAX_UNSENT {
-            self.lost += 1;
-            return;
-        }
-        let now = clock::now();
-        if self.lost > 0 {
-            let count = std::mem::take(&mut self.lost);
-            self.tell(FromWorker::Event(now, Box::new(Event::EventsLost { count })));
-        }
-        self.tell(FromWorker::Event(now, Box::new(event)));
-    }
-
-    fn tell(&mut self, message: FromWorker) {
-        if self.channel.is_none() {
-            return;
-        }
-        // Of these only the newest is worth anything.
-        if let FromWorker::Said(said @ (ToDaemon::Report(_) | ToDaemon::Ask(_) | ToDaemon::PauseHeard(_))) = &message {
-            let kind = std::mem::discriminant(said);
-            self.unsent.retain(|old| !matches!(old, FromWorker::Said(old) if std::mem::discriminant(old) == kind));
-        }
-        self.unsent.push_back(message);
-    }
-
-    /// Sends what is unsent, as far as there is room: all that was decided in one turn is one packet, which wakes the daemon once.
-    fn say(&mut self) {
-        while let Some(channel) = self.channel.as_ref().filter(|_| !self.unsent.is_empty()) {
-            let together = self.unsent.len().min(MAX_TOGETHER);
-            if channel.try_send(&self.unsent.range(..together).collect::<Vec<_>>()).is_err() {
-                break;
-            }
-            self.unsent.drain(..together);
-        }
-    }
-
-    /// The same, as soon as there is room.
-    async fn say_all(&mut self) {
-        self.say();
-        while let (Some(channel), Some(first)) = (&self.channel, self.unsent.front()) {
-            // That the daemon is gone is noticed in one place only, where it is listened to.
-            let _ = channel.send(&[first], &[]).await;
-            self.unsent.pop_front();
-        }
-    }
-
-    /// The next message of the daemon; `None` when it is gone. Sends what is unsent meanwhile.
-    async fn talk(&mut self) -> Option<(ToWorker, Vec<OwnedFd>)> {
-        if self.channel.is_none() {
-            // That has been told already.
-            return std::future::pending().await;
-        }
-        self.say_all().await;
-        let heard = match &self.channel {
-            Some(channel) => channel.receive().await,
-            None => Ok(None),
-        };
-        let heard = heard.unwrap_or_else(|error| {
-            ::log::error!("the daemon cannot be understood: {error}");
-            None
-        });
-        if heard.is_none() {
-            self.channel = None;
-        }
-        heard
-    }
 }
 
 /// What the next worker says, when this one waits for it.
@@ -503,7 +342,7 @@ impl Hands {
                 Action::Event(event) => {
                     log_event(Some(&resource.name), &event);
                     match self.files.lock() {
-                        Some(lock) if self.daemon.channel.is_none() => alone::note(lock, &event),
+                        Some(lock) if self.daemon.is_gone() => alone::note(lock, &event),
                         _ => self.daemon.tell_event(event),
                     }
                 }
@@ -516,62 +355,5 @@ impl Hands {
         self.promises.mind(worker);
         self.daemon.say();
         is_over
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::ipc::pair;
-
-    #[test]
-    fn the_end_of_the_daemon_is_noticed_though_a_message_for_it_waits() {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-        runtime.block_on(async {
-            let (theirs, ours) = pair().unwrap();
-            let mut daemon = Daemon::new(Channel::new(ours).unwrap());
-            drop(theirs);
-            daemon.tell(FromWorker::Farewell(Farewell::AsOrdered));
-            let heard = tokio::time::timeout(Duration::from_secs(60), daemon.talk()).await;
-            assert!(heard.expect("it is noticed").is_none());
-        });
-    }
-
-    #[test]
-    fn a_daemon_that_does_not_listen_costs_events_which_are_counted_and_nothing_else() {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-        runtime.block_on(async {
-            const COUNT: u64 = 100_000;
-            let (theirs, ours) = pair().unwrap();
-            let mut daemon = Daemon::new(Channel::new(ours).unwrap());
-            for _ in 0..COUNT {
-                daemon.tell_event(Event::MayStillRun);
-                daemon.say();
-            }
-            assert!(daemon.unsent.len() <= MAX_UNSENT && daemon.lost > 0);
-            daemon.tell(FromWorker::Farewell(Farewell::AsOrdered));
-            let (mut heard, mut missing) = (0, 0);
-            let hears = async {
-                loop {
-                    for message in theirs.receive::<Vec<FromWorker>>().await.unwrap().unwrap().0 {
-                        match message {
-                            FromWorker::Event(_, event) => match *event {
-                                Event::EventsLost { count } => missing += count,
-                                _ => heard += 1,
-                            },
-                            FromWorker::Farewell(_) => return,
-                            other => panic!("{other:?}"),
-                        }
-                    }
-                }
-            };
-            tokio::join!(daemon.say_all(), hears);
-            assert_eq!((heard + daemon.lost, missing), (COUNT, 0));
-            daemon.tell_event(Event::MayStillRun);
-            daemon.say();
-            let told = theirs.receive::<Vec<FromWorker>>().await.unwrap().unwrap().0;
-            let Some(FromWorker::Event(_, lost)) = told.into_iter().next() else { panic!() };
-            assert_eq!(*lost, Event::EventsLost { count: COUNT - heard });
-        });
     }
 }

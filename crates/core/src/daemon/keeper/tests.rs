@@ -1,6 +1,7 @@
 //! The keeper in its daemon, and the daemon at the other end of a trunk.
 
 use super::*;
+use crate::config::Address;
 use crate::daemon::{ConnId, Input};
 use crate::event::Event;
 use crate::lease::{Ask, Kind};
@@ -10,6 +11,7 @@ use crate::testing::{DaemonBench, RESOURCE, address, ms, s};
 use crate::types::{Role, State as Of};
 use crate::wire::nv::List;
 use crate::wire::peer::Said;
+use crate::wire::trunk::Greeting;
 use crate::worker::LeaseReport;
 use crate::worker::to_daemon::ToDaemon;
 use alloc::string::ToString;
