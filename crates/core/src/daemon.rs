@@ -226,6 +226,8 @@ impl Daemon {
         let mut pass = Pass { now, out: &mut out };
         self.hear(&mut pass, input);
         let mut cx = Context { now, common: &mut self.common, out: pass.out };
+        // What has waited for a worker that wakes now comes before the orders of this turn.
+        self.keeper.deliver(&mut cx);
         self.keeper.on_timer(&mut self.resources, &mut cx);
         self.resources.due(now).for_each(|supervisor| supervisor.on_timer(&mut cx));
         self.answer_waiting(&mut pass);

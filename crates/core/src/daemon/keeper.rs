@@ -93,6 +93,8 @@ struct Kept {
     has_news: bool,
     /// What it hears when it wakes.
     unheard: Vec<Order>,
+    /// No host is turned off for it while it rests, so the loss of its primary cannot wait.
+    fences: bool,
     /// It is to wake when the script is not being run for it any more.
     wakes: bool,
 }
@@ -146,6 +148,7 @@ impl Keeper {
             lateness: Lateness::default(),
             has_news: false,
             unheard: Vec::new(),
+            fences: settings.fence.is_some(),
             wakes: false,
         };
         supervisor.on_rest(cx.now);
@@ -290,7 +293,7 @@ impl Keeper {
     fn order(&mut self, cx: &mut Context<'_>, id: WorkerId, order: Order) {
         let Some(kept) = self.kept.get_mut(&id) else { return cx.out.push(Action::Order { id, order }) };
         let is_repeated = matches!(order, Order::PrimarySilent { .. } | Order::PrimaryRuns);
-        let can_wait = is_repeated || matches!(order, Order::ServedBy(None) | Order::Complaint);
+        let can_wait = is_repeated || order == Order::Complaint || (order == Order::ServedBy(None) && !kept.fences);
         if kept.wakes || !can_wait || cx.common.pace.may_tell(cx.now) {
             kept.unheard.push(order);
             self.wake(cx.now, id, cx.out);

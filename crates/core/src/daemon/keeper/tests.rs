@@ -57,7 +57,10 @@ fn resting(role: Role) -> DaemonBench {
 }
 
 fn resting_with(role: Role, duties: &Duties) -> DaemonBench {
-    let mut bench = DaemonBench::with_lease("", "");
+    rest(DaemonBench::with_lease("", ""), role, duties)
+}
+
+fn rest(mut bench: DaemonBench, role: Role, duties: &Duties) -> DaemonBench {
     bench.set_role(role);
     bench.worker_begins();
     let id = bench.worker();
@@ -341,14 +344,18 @@ fn crowd(bench: &mut DaemonBench) {
 
 #[test]
 fn in_a_crowd_a_standby_hears_of_complaints_once_and_before_the_order_that_cannot_wait() {
-    let mut bench = resting(Role::Secondary);
-    crowd(&mut bench);
-    let watchdog = bench.peer("c", Role::Watchdog, 100, Of::Unknown);
-    (0..3).for_each(|_| bench.said(watchdog, &Said::Complaint { released: false }));
-    assert_eq!(bench.orders(), []);
-    bench.said(watchdog, &Said::Complaint { released: true });
-    let orders = bench.orders();
-    assert!(matches!(orders[..], [Order::Wake { .. }, Order::Complaint, Order::Stand { .. }]), "{orders:?}");
+    // The second one comes in the moment in which it has its turn.
+    for after in [s(0), ms(2_500)] {
+        let mut bench = resting(Role::Secondary);
+        crowd(&mut bench);
+        let watchdog = bench.peer("c", Role::Watchdog, 100, Of::Unknown);
+        (0..3).for_each(|_| bench.said(watchdog, &Said::Complaint { released: false }));
+        assert_eq!(bench.orders(), []);
+        bench.now = bench.now + after;
+        bench.said(watchdog, &Said::Complaint { released: true });
+        let orders = bench.orders();
+        assert!(matches!(orders[..], [Order::Wake { .. }, Order::Complaint, Order::Stand { .. }]), "{orders:?}");
+    }
 }
 
 #[test]
@@ -362,6 +369,17 @@ fn in_a_crowd_a_watchdog_hears_of_silence_later_and_does_not_take_itself_for_lat
     assert_eq!(bench.orders(), []);
     bench.wait(s(1));
     assert_eq!(bench.orders(), [wake(None), Order::PrimarySilent { since: heard + s(1) }]);
+}
+
+#[test]
+fn in_a_crowd_the_loss_of_a_primary_wakes_at_once_the_standby_that_has_to_fence() {
+    for (inside, orders) in [("", 0), ("fence /off", 2)] {
+        let mut bench = rest(DaemonBench::with_lease("", inside), Role::Secondary, &duties(Role::Secondary));
+        crowd(&mut bench);
+        let mut out = Vec::from([Action::Order { id: bench.worker(), order: Order::ServedBy(None) }]);
+        bench.daemon.keeper.deliver(&mut Context { now: bench.now, common: &mut bench.daemon.common, out: &mut out });
+        assert_eq!(out.len(), orders, "{inside}: {out:?}");
+    }
 }
 
 // At the other end
