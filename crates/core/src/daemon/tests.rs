@@ -736,3 +736,14 @@ fn many_workers_begin_one_after_the_other_but_those_of_primaries() {
     bench.wait(ms(500));
     assert_eq!(begun(&bench), 100 - 33, "each has one");
 }
+
+#[test]
+fn a_resource_that_is_gone_or_fences_no_more_does_not_count_for_which_of_two_hosts_goes_first() {
+    let other = config_of("resource other { exec /r on a { remote 10.0.0.2 } on b { remote 10.0.0.1 } }");
+    for next in [other, crate::testing::lease::lease_config(&["b"], "", "")] {
+        let mut bench = DaemonBench::bound_to_b("fence /off", s(4), true);
+        assert_eq!(bench.daemon.common.rivals.goes_first("b", "a"), Some(true));
+        bench.reload(next);
+        assert_eq!(bench.daemon.common.rivals.goes_first("b", "a"), None);
+    }
+}

@@ -51,10 +51,9 @@ impl Supervisor {
         let testimony = self.report.as_ref().and_then(|report| report.lease.as_ref()).map(|lease| &lease.others);
         let testimony = testimony.filter(|_| self.peers.fence.is_told(cx.now, &self.settings));
         let settings = &self.settings;
-        if is_fenced_pair(settings) {
-            let bound = self.peers.bound(cx.now).map(|bound| bound.holder);
-            cx.common.rivals.note(&settings.name, if is_holder { Some(self.peers.me()) } else { bound });
-        }
+        let holder = if is_holder { Some(self.peers.me()) } else { self.peers.bound(cx.now).map(|bound| bound.holder) };
+        // Both hosts must count the same resources, or each would let the other go first.
+        cx.common.rivals.note(&settings.name, holder.filter(|_| is_fenced_pair(settings) && !self.leaving));
         let Some((me, voters, fence)) = self.peers.fence_of_voters() else { return };
         let rivals = &cx.common.rivals;
         let Decision { calls, off } =
