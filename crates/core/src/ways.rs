@@ -46,6 +46,16 @@ struct Lost {
     by: BTreeSet<Reporter>,
 }
 
+impl Lost {
+    /// Whether one of its reporters is still there. Looks no further than the first: a thousand report one after the other.
+    fn is_missed(&mut self, is_there: impl Fn(Reporter) -> bool) -> bool {
+        while self.by.first().is_some_and(|by| !is_there(*by)) {
+            self.by.pop_first();
+        }
+        !self.by.is_empty()
+    }
+}
+
 impl Ways {
     /// Takes a report; what there is to tell, if that is new. `all`: the resources; `is_there`: whether there still is such a reporter.
     pub(crate) fn on_report<'a>(
@@ -56,10 +66,7 @@ impl Ways {
         is_there: impl Fn(Reporter) -> bool,
     ) -> Option<Event> {
         let Report { node, address, lost } = report;
-        self.0.retain(|_, lost| {
-            lost.by.retain(|by| is_there(*by));
-            !lost.by.is_empty()
-        });
+        self.0.retain(|_, lost| lost.is_missed(&is_there));
         // A node calls itself by the whole name of its host, and the file perhaps by a part of it.
         let has_it = |settings: &&Resource| ways_of(settings).any(|way| way.text == address);
         let node = all.find(has_it)?.own_name(&node).to_string();
@@ -75,7 +82,7 @@ impl Ways {
             }
             (Some(known), None) => {
                 known.by.remove(&by);
-                let after = known.by.is_empty().then(|| now.since(known.since))?;
+                let after = (!known.is_missed(&is_there)).then(|| now.since(known.since))?;
                 self.0.remove(&address);
                 Some(Event::WayBack { node, address, after })
             }

@@ -1,7 +1,7 @@
 //! The calls of `status` for workers that rest, as far as the main daemon is concerned: all that one turn of its loop asks for goes to the checker
 //! ([`checker`](crate::checker)) in one packet. That process is started when it is needed first, and again when it has died.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::io;
 use std::rc::Rc;
 use std::time::Duration;
@@ -104,7 +104,7 @@ impl Checks {
         let (news, starter) = (self.news.clone(), Rc::clone(&self.starter));
         tokio::task::spawn_local(async move {
             tokio::time::sleep(pause).await;
-            let mut life = Life { unsent, running: Vec::new() };
+            let mut life = Life { unsent, running: BTreeSet::new() };
             let why = match life.run(&news, &starter).await {
                 Ok(()) => "the process that calls it has ended".to_string(),
                 Err(error) => format!("the process that calls it: {error}"),
@@ -118,7 +118,7 @@ impl Checks {
 /// One checker, from its start to its end.
 struct Life {
     unsent: mpsc::Receiver<Vec<ToChecker>>,
-    running: Vec<u64>,
+    running: BTreeSet<u64>,
 }
 
 impl Life {
@@ -145,7 +145,7 @@ impl Life {
                 heard = channel.receive::<Vec<Checked>>() => {
                     let Some((checked, _)) = heard? else { return Ok(()) };
                     silent_since = clock::now();
-                    self.running.retain(|id| !checked.iter().any(|checked| checked.id == *id));
+                    checked.iter().for_each(|checked| _ = self.running.remove(&checked.id));
                     tell(news, checked).await;
                 }
                 () = tokio::time::sleep((silent_since + SILENCE).since(clock::now())), if is_busy => {
@@ -161,7 +161,7 @@ impl Life {
     }
 
     /// The calls that nobody will tell of any more.
-    fn left(&mut self) -> Vec<u64> {
+    fn left(&mut self) -> BTreeSet<u64> {
         self.unsent.close();
         while let Ok(packet) = self.unsent.try_recv() {
             self.note(&packet);
@@ -177,7 +177,7 @@ fn calls_in(packet: &[ToChecker]) -> impl Iterator<Item = u64> {
     })
 }
 
-fn not_called(ids: Vec<u64>, why: &str) -> Vec<Checked> {
+fn not_called(ids: BTreeSet<u64>, why: &str) -> Vec<Checked> {
     let exit = Exit::NotStarted(why.to_string());
     ids.into_iter().map(|id| Checked { id, exit: exit.clone(), took: Duration::ZERO, output: Vec::new() }).collect()
 }

@@ -75,7 +75,7 @@ pub(super) async fn watch(news: mpsc::Sender<News>, starter: Rc<Starter>, change
             return;
         }
         let Ok(subjects) = answer.await else { return };
-        seen.retain(|name, _| subjects.iter().any(|subject| subject.resource == *name));
+        seen = subjects.iter().filter_map(|subject| seen.remove_entry(&subject.resource)).collect();
         let mut pause = LOOK_EVERY;
         for subject in subjects {
             if subject.role != Role::Secondary && seen.get(&subject.resource) == Some(&subject.exec) {

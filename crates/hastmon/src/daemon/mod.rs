@@ -429,6 +429,7 @@ impl Shell {
                 match &input {
                     Input::Gone { conn, .. } => self.callers.forget(*conn),
                     Input::TrunkLost(id) => self.trunks.close(*id),
+                    Input::WorkerExited(id, _) => self.workers.forget(*id),
                     Input::Checked(checked) => {
                         for Checked { id, exit, took, .. } in checked {
                             // One that was ended, or never began, says nothing of how long the script takes.
@@ -602,7 +603,6 @@ impl Shell {
             }
         }
         self.checks.send();
-        self.workers.forget_ended(daemon);
         false
     }
 }

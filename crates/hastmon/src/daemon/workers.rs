@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
 use hastmon_core::config::{Address, Config, Resource};
-use hastmon_core::daemon::{Daemon, Input, WorkerId};
+use hastmon_core::daemon::{Input, WorkerId};
 use hastmon_core::hooks::Exit;
 use hastmon_core::rest::Carried;
 use hastmon_core::succession::Waiting;
@@ -231,10 +231,9 @@ impl Workers {
         }
     }
 
-    pub(super) fn forget_ended(&mut self, daemon: &Daemon) {
-        if self.running.len() > daemon.resources().len() {
-            self.running.retain(|_, handle| !handle.orders.is_closed());
-        }
+    /// A worker has ended.
+    pub(super) fn forget(&mut self, id: WorkerId) {
+        self.running.remove(&id);
     }
 
     /// Says whether it will be told. That a worker is stuck is the core's to say, once.
