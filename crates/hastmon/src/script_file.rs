@@ -6,6 +6,8 @@ use std::fs::File;
 use std::io::{self, Read as _};
 use std::path::Path;
 
+use rustix::fs::{Access, access};
+
 /// How much of a script is looked at, in bytes. Editors save all lines in the same way.
 const MAX_READ: u64 = 64 << 10;
 /// What programs begin with (ELF): the kernel runs them without a first line.
@@ -56,6 +58,22 @@ impl ScriptFile {
     pub(crate) fn text(&self) -> Cow<'_, str> {
         if self.0.starts_with(PROGRAM) { Cow::Borrowed("") } else { String::from_utf8_lossy(&self.0) }
     }
+}
+
+/// Why the system would refuse to start a script, as far as its file shows that.
+pub(crate) fn why_it_cannot_start(path: &Path) -> Option<String> {
+    match path.metadata() {
+        Err(error) => return Some(error.to_string()),
+        Ok(file) if !file.is_file() => return Some("it is no file".to_string()),
+        Ok(_) if access(path, Access::EXEC_OK).is_err() => {
+            return Some("it is not executable: chmod +x, on a file system without noexec".to_string());
+        }
+        Ok(_) => {}
+    }
+    // A line end of Windows further down may be data.
+    let script = ScriptFile::read(path).ok()?;
+    let first = ScriptFile(script.0.split_inclusive(|byte| *byte == b'\n').next()?.to_vec());
+    first.fault().filter(|fault| !matches!(fault, Fault::NoFirstLine)).map(|fault| fault.to_string())
 }
 
 fn fault_of(text: &[u8], exists: impl Fn(&str) -> bool) -> Option<Fault> {

@@ -11,6 +11,7 @@ mod forks;
 mod looks;
 mod metrics;
 mod notify;
+mod reload;
 mod sockets;
 mod starts;
 mod trunks;
@@ -20,7 +21,6 @@ mod workers;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::io;
-use std::net::SocketAddr;
 use std::process::ExitCode;
 use std::rc::Rc;
 
@@ -44,6 +44,7 @@ use self::feeder::Feeder;
 use self::files::Files;
 use self::looks::Subject;
 use self::notify::Notifier;
+use self::reload::ReloadError;
 use self::sockets::{SocketError, Sockets, listen_addresses};
 use self::trunks::Trunks;
 use self::votes::Votes;
@@ -57,7 +58,7 @@ use crate::os::background::{Readiness, detach_parent};
 use crate::os::pidfile::{Pidfile, PidfileError};
 use crate::os::realtime::Starter;
 use crate::os::service::Manager;
-use crate::os::{clock, log, process, realtime, sysexits, thread, title};
+use crate::os::{clock, log, process, realtime, sysexits, title};
 use crate::resolver::{LOOK_EVERY, Resolver};
 use crate::store::writer::What;
 use crate::store::{Store, StoreError};
@@ -121,20 +122,6 @@ impl StartError {
             Self::MayStillRun(_) => sysexits::REFUSED,
         }
     }
-}
-
-/// Why the daemon goes on with the configuration that it has.
-#[derive(Debug, thiserror::Error)]
-enum ReloadError {
-    #[error(transparent)]
-    Load(#[from] LoadError),
-    #[error(transparent)]
-    Socket(#[from] SocketError),
-    #[error("Cannot read the configuration in a thread of its own: {0}")]
-    System(#[from] io::Error),
-    /// With them nothing would run here any more.
-    #[error("{}", .0.join("; "))]
-    Parts(Vec<String>),
 }
 
 /// Runs this process as the main daemon, or as the command that puts it into the background.
@@ -376,26 +363,14 @@ impl Shell {
         [Some(self.names_due), daemon.next_deadline(), self.manager.due()].into_iter().flatten().min()
     }
 
-    /// Reads the configuration off the loop, because its file may be on a file system that hangs, and opens the sockets that it asks for
-    /// beside those in use.
+    /// Has the configuration read again.
     fn reload(&self, daemon: &Daemon) {
         ::log::info!("reading the configuration again");
         self.manager.reloading();
         self.resolver.expire();
-        let (source, news, in_use) = (self.source.clone(), self.news.clone(), self.callers.sockets());
-        let (starter, in_force) = (Rc::clone(&self.starter), looks::subjects(daemon));
-        tokio::task::spawn_local(async move {
-            let open = async {
-                let (config, listen) = load(source).await?;
-                let faults = looks::faults_of_new(&starter, &config, &in_force).await;
-                if !faults.is_empty() {
-                    return Err(ReloadError::Parts(faults));
-                }
-                let sockets = Sockets::open(&config, &listen, Some(&in_use))?;
-                Ok((Box::new(config), sockets))
-            };
-            let _ = news.send(News::Loaded(open.await)).await;
-        });
+        let read = reload::read(daemon, self.source.clone(), self.callers.sockets(), Rc::clone(&self.starter));
+        let news = self.news.clone();
+        tokio::task::spawn_local(async move { news.send(News::Loaded(read.await)).await });
     }
 
     /// What others need to know of this node: its name, and where its connections leave from.
@@ -605,16 +580,6 @@ impl Shell {
         self.checks.send();
         false
     }
-}
-
-/// Reads the configuration, and looks up where it says to listen, in a thread of its own: names that hang do not hold it up.
-async fn load(source: Source) -> Result<(Config, Vec<SocketAddr>), ReloadError> {
-    let read = move || -> Result<_, ReloadError> {
-        let config = source.load()?;
-        let listen = listen_addresses(&config.listen)?;
-        Ok((config, listen))
-    };
-    thread::run("configuration", read).await?
 }
 
 /// A number that no other start of a daemon has. It need not be secret, so the clock will do where there is no chance.

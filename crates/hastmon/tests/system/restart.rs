@@ -179,6 +179,22 @@ fn a_new_script_is_started_where_the_old_one_was_stopped() {
 }
 
 #[test]
+fn a_reload_with_a_script_that_cannot_be_started_changes_nothing() {
+    let lab = running();
+    let (config, old) = (std::fs::read_to_string(lab.config()).unwrap(), lab.script("a"));
+    let file = |name| lab.node_dir("a").join(name);
+    std::fs::copy(&old, file("windows")).unwrap();
+    std::fs::write(file("windows"), "#!/bin/sh\r\n").unwrap();
+    std::fs::write(file("plain"), "#!/bin/sh\n").unwrap();
+    for (name, why) in [("missing", "No such file"), ("plain", "chmod +x"), ("windows", "CR LF")] {
+        lab.write_config(&config.replace(old.to_str().unwrap(), file(name).to_str().unwrap()));
+        let output = lab.ctl("a", &["reload"]);
+        assert!(output.code != 0 && output.stderr.contains(why), "{name}: {output:?}");
+    }
+    assert_eq!((lab.running("a"), lab.count("a", "stop res")), (1, 0));
+}
+
+#[test]
 fn what_another_script_has_started_is_stopped_by_that_one() {
     let lab = running();
     lab.kill("a");

@@ -1,0 +1,69 @@
+//! Reads the configuration again, off the loop, because its file may be on a file system that hangs. Refuses one that cannot work on this host; what
+//! follows from one that can, the core decides.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::Path;
+use std::rc::Rc;
+
+use hastmon_core::config::{Config, Program, Resource};
+use hastmon_core::daemon::Daemon;
+use hastmon_core::types::Role;
+
+use super::looks;
+use super::sockets::{SocketError, Sockets, listen_addresses};
+use crate::config_file::{LoadError, Source};
+use crate::os::realtime::Starter;
+use crate::os::thread;
+use crate::script_file::why_it_cannot_start;
+
+/// Why the daemon goes on with the configuration that it has.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ReloadError {
+    #[error(transparent)]
+    Load(#[from] LoadError),
+    #[error(transparent)]
+    Socket(#[from] SocketError),
+    #[error("Cannot read the configuration in a thread of its own: {0}")]
+    System(#[from] io::Error),
+    /// With them nothing would run here any more.
+    #[error("{}", .0.join("; "))]
+    Parts(Vec<String>),
+}
+
+/// The configuration, with the sockets that it asks for beside those in use.
+pub(super) fn read(
+    daemon: &Daemon,
+    source: Source,
+    in_use: Sockets,
+    starter: Rc<Starter>,
+) -> impl Future<Output = Result<(Box<Config>, Sockets), ReloadError>> + use<> {
+    let parts = looks::subjects(daemon);
+    let needed = daemon.resources().iter().filter(|of| matches!(of.role(), Role::Primary | Role::Secondary));
+    let needed = needed.map(|of| (of.settings().name.clone(), of.settings().exec.clone())).collect();
+    let load = move || -> Result<_, ReloadError> {
+        let config = source.load()?;
+        let listen = listen_addresses(&config.listen)?;
+        let faults: Vec<_> = config.resources.iter().filter_map(|new| fault_of_new_script(new, &needed)).collect();
+        Ok((config, listen, faults))
+    };
+    async move {
+        let (config, listen, mut faults) = thread::run("configuration", load).await??;
+        faults.extend(looks::faults_of_new(&starter, &config, &parts).await);
+        if !faults.is_empty() {
+            return Err(ReloadError::Parts(faults));
+        }
+        let sockets = Sockets::open(&config, &listen, Some(&in_use))?;
+        Ok((Box::new(config), sockets))
+    }
+}
+
+/// The old script would stop the resource, and this one could not start it. `needed`: what each resource has now that runs here or stands by.
+fn fault_of_new_script(new: &Resource, needed: &BTreeMap<String, Program>) -> Option<String> {
+    let Program::Script(path) = &new.exec else { return None };
+    let file = Path::new(path);
+    if *needed.get(&new.name)? == new.exec || new.role_on_start == Role::Watchdog || file.is_relative() {
+        return None;
+    }
+    Some(format!("{}: exec {path}: {}", new.name, why_it_cannot_start(file)?))
+}
