@@ -352,8 +352,9 @@ impl Supervisor {
 
     /// Calls of the script that have failed and still matter: of the worker that runs, and those for which the one before has given up.
     pub(crate) fn failures(&self, now: Instant) -> impl Iterator<Item = &Failure> {
-        let before = self.gave_up_over.iter().filter(move |_| self.holds_off(now).is_some());
-        before.chain(self.report().into_iter().flat_map(|report| &report.failures))
+        let latest = self.report().map_or(&[][..], |report| &report.failures);
+        let matters = move |old: &&Failure| self.holds_off(now).is_some() && !latest.contains(old);
+        self.gave_up_over.iter().filter(matters).chain(latest)
     }
 
     /// What is wrong around parts that work, as they say themselves.

@@ -119,7 +119,7 @@ impl Switchover {
             Some(State::Stopped) if self.has_run => self.note_stopped_on(now, &from),
             Some(State::Failed) => {
                 return Some(self.answer(Err(format!(
-                    "stop has failed on {from}: it may still run there, and this node starts it when the votes for {from} are over; stop it by hand on {from} now"
+                    "stop has failed on {from}: it may still run there, and this node starts it when the votes for {from} are over; stop it by hand on {from} now, unless status there says that it is primary again"
                 ))));
             }
             _ => {}
@@ -151,7 +151,7 @@ impl Switchover {
         self.step(now, "stop has failed here".to_string());
         let last = last.map_or(String::new(), |failure| format!(" ({})", failure.with_last_line()));
         self.answer(Err(format!(
-            "stop has failed on {here}{last}: it may still run there, and {to} starts it when the votes for {here} are over; stop it by hand on {here} now"
+            "stop has failed on {here}{last}: it may still run there, and {to} starts it when the votes for {here} are over; stop it by hand on {here} now, unless status there says that it is primary again"
         )))
     }
 

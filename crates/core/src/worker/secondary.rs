@@ -107,6 +107,10 @@ impl Secondary {
         }
         // What the last `stop` left as it was is stopped again at every heartbeat; its state stays the same meanwhile.
         if self.left_by_stop != Some(found) {
+            // A killed primary has left it, and another node may have started it since.
+            if found == State::Run && base.must_stop {
+                base.event(Event::RunsWithoutLease);
+            }
             base.set_state(found);
             base.set_state(State::Stopping);
         }

@@ -40,6 +40,14 @@ fn what_runs_when_the_role_begins_is_stopped_at_once() {
 }
 
 #[test]
+fn what_a_killed_primary_has_left_running_is_worth_a_warning() {
+    let mut bench = Bench::new(Role::Secondary, "");
+    bench.order(Order::MustStop);
+    bench.ends(Hook::Status, 0);
+    assert!(bench.told().contains(&Event::RunsWithoutLease));
+}
+
+#[test]
 fn what_starts_to_run_later_is_stopped_at_the_next_heartbeat() {
     let mut bench = secondary(&Script::GOOD);
     bench.wait(ms(2_500));
