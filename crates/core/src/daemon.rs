@@ -499,6 +499,11 @@ impl Daemon {
         self.find(name).map(|(_, supervisor)| supervisor)
     }
 
+    /// For simulator and tests: as if the workers of other resources had all turns to be woken until then.
+    pub fn crowd(&mut self, until: Instant) {
+        while self.common.pace.may_tell(until) || self.common.pace.may_wake(until) {}
+    }
+
     /// Who may speak for whom is to be looked at again.
     fn distrust_trunks(&mut self) {
         self.sessions.values_mut().for_each(|session| session.spoken_for_over = None);

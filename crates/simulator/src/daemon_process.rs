@@ -93,6 +93,10 @@ impl DaemonProcess {
     pub(crate) fn handle(&mut self, kernel: &mut Kernel, what: Happening) -> Life {
         let Some(input) = self.understand(kernel, what) else { return Life::GoesOn };
         let now = kernel.clock(self.host);
+        if self.core.config().max_hooks == 0 {
+            // In a crowd the workers of other resources are woken first, too.
+            self.core.crowd(now);
+        }
         let actions = self.core.handle(now, input);
         let deadline = self.core.next_deadline();
         assert!(

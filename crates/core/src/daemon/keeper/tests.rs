@@ -337,9 +337,7 @@ fn a_main_daemon_that_was_late_itself_hears_a_sleeping_holder_before_it_replaces
 
 /// As if many other workers had just been woken.
 fn crowd(bench: &mut DaemonBench) {
-    let (pace, later) = (&mut bench.daemon.common.pace, bench.now + s(2));
-    while pace.may_tell(later) {}
-    while pace.may_wake(later) {}
+    bench.daemon.crowd(bench.now + s(2));
 }
 
 #[test]
