@@ -350,9 +350,9 @@ fn in_a_crowd_a_standby_hears_of_complaints_once_and_before_the_order_that_canno
         (0..3).for_each(|_| bench.said(watchdog, &Said::Complaint { released: false }));
         assert_eq!(bench.orders(), []);
         bench.now = bench.now + after;
-        bench.said(watchdog, &Said::Complaint { released: true });
+        bench.set_role(Role::Watchdog);
         let orders = bench.orders();
-        assert!(matches!(orders[..], [Order::Wake { .. }, Order::Complaint, Order::Stand { .. }]), "{orders:?}");
+        assert!(matches!(orders[..], [Order::Wake { .. }, Order::Complaint, Order::Leave { .. }]), "{orders:?}");
     }
 }
 
