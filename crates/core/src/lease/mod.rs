@@ -22,6 +22,7 @@
 //! new lease for a whole hold from its start. Who renews a lease has won it, and may go on. Without a record it need not wait when all voters say in
 //! one round that they have never voted: a new cluster begins at once. (That a record is too old is noticed only when the candidate has heard of a
 //! later epoch. Of two nodes it need not wait for that: a lease takes both votes, and its holder has its own.)
+//! A record that is lost had the hold in it, too: the voter takes the longer one of its own file and of the candidate's.
 //!
 //! **A clock that stood still.** A guest that was paused believes in a lease that is over. A holder that hears that a vote is bound to another node,
 //! which renews a lease of a higher epoch, has lost its own at once.

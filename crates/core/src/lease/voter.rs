@@ -29,6 +29,8 @@ pub struct Voter {
     released: Option<(String, u64)>,
     /// Nothing is known of what was promised before.
     waits_until: Option<Instant>,
+    /// Since when, until a holder is known: its hold may be longer than that of the file here.
+    lost_at: Option<Instant>,
     /// There is no record at all: this may be a new cluster.
     is_new: bool,
     /// The record may be older than the last promise.
@@ -173,6 +175,7 @@ impl Voter {
             reserved: None,
             released: None,
             waits_until: None,
+            lost_at: None,
             is_new: false,
             doubts: None,
             paused: None,
@@ -256,6 +259,7 @@ impl Voter {
     pub fn without_record(now: Instant, voters: Voters, hold: Duration) -> Self {
         let hold = if is_off(Rule::LostRecord) { Duration::ZERO } else { hold };
         let mut voter = Self { waits_until: Some(now + with_drift(hold)), ..Self::new(now, voters, None) };
+        voter.lost_at = (!hold.is_zero()).then_some(now);
         // Those in force are lost as well. Until the wait is over nobody may count on any: a change of voters takes its next step when they are.
         if !is_off(Rule::PendingVoters) {
             voter.pending = Some(core::mem::take(&mut voter.voters));
@@ -434,10 +438,11 @@ impl Voter {
     /// won a later one.
     fn mind_record(&mut self, now: Instant, ask: &Ask) -> Result<(), Refusal> {
         if ask.kind == Kind::First && self.is_new {
-            self.waits_until = None;
+            (self.waits_until, self.lost_at) = (None, None);
             self.forget(now);
         }
         if ask.kind == Kind::Renew {
+            self.lost_at = None;
             return Ok(());
         }
         // A node that comes back after an outage has not lost its vote for itself.
@@ -447,7 +452,11 @@ impl Voter {
         {
             self.waits_until = self.waits_until.max(Some(doubts.until));
         }
-        if self.waits_until.is_none() { Ok(()) } else { Err(self.waits_for(now)) }
+        if self.waits_until.is_some() {
+            return Err(self.waits_for(now));
+        }
+        let left = self.lost_at.map_or(Duration::ZERO, |at| (at + with_drift(ask.hold)).since(now));
+        if left.is_zero() { Ok(()) } else { Err(Refusal::Waits { left }) }
     }
 
     /// Whether a lease takes the votes of all that count. Its holder has its own then, and nobody wins another one with a vote that was forgotten here:

@@ -319,6 +319,13 @@ fn without_a_record_there_is_nothing_to_wait_for() {
 }
 
 #[test]
+fn with_a_lost_record_and_shorter_times_in_its_file_it_waits_for_the_hold_of_the_others() {
+    let mut voter = Voter::new_or_lost(at(0), abc(), s(4));
+    assert_eq!(asks(&mut voter, at(5000), &vote("b", 9, s(10))), Err(Refusal::Waits { left: ms(5100) }));
+    assert!(asks(&mut voter, at(10_100), &vote("b", 10, s(10))).is_ok());
+}
+
+#[test]
 fn with_an_unreadable_record_it_waits_the_longest_hold() {
     let mut voter = Voter::without_record(at(1000), abc(), s(4));
     for ask in [vote("a", 9, s(4)), first("a", 1, s(4))] {
