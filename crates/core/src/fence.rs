@@ -291,6 +291,10 @@ impl Fence {
         for (node, at) in &testimony.answered {
             self.heard(*at, node, false);
         }
+        // The first one may have waited long for the worker of the daemon before, which alone has heard the answers meanwhile.
+        if self.told == Instant::default() {
+            self.wake(now);
+        }
         if !self.is_recent(now, settings) {
             self.trusted_from = now + settings.heartbeat_interval;
         }

@@ -90,6 +90,18 @@ fn a_script_for_which_the_other_one_of_two_hosts_does_not_wait_is_told_of() {
 }
 
 #[test]
+fn the_silence_of_a_standby_counts_from_when_the_first_worker_listens() {
+    let mut bench = DaemonBench::bound_to_b("fence /off", s(0), false);
+    bench.peer("b", Role::Secondary, 100, State::Stopped);
+    bench.wait(s(2));
+    bench.reports(State::Stopped, Some(alone()));
+    let listens = bench.now;
+    calls_again(&mut bench);
+    let settings = bench.daemon.resources()[0].settings();
+    assert!(bench.now.since(listens) >= settings.lease + crate::fence::head_start(settings));
+}
+
+#[test]
 fn who_asks_meanwhile_hears_how_long_the_script_has_run() {
     let mut bench = fencing();
     looked(&mut bench, None);
