@@ -310,7 +310,7 @@ impl DaemonProcess {
                 Action::RecordNames(_) => {}
                 Action::Fence { node, .. } => {
                     kernel.soon(self.pid, Happening::FenceBegins(node.clone()));
-                    kernel.run_fence(self.host, self.pid, node);
+                    kernel.run_fence(self.host, self.pid, node, self.core.resources()[0].settings().lease);
                 }
                 Action::EndFence { node, .. } => kernel.end_fence(self.host, &node),
                 Action::StartWorker { id, assignment } => self.start_worker(kernel, id, assignment),

@@ -94,10 +94,10 @@ impl Kernel {
         lease - lease / DRIFT_PARTS
     }
 
-    /// The fence script is called.
-    pub(crate) fn run_fence(&mut self, host: HostId, daemon: Pid, node: String) {
+    /// The fence script is called. `lease`: as it is in force there; the file may have been changed and not read yet.
+    pub(crate) fn run_fence(&mut self, host: HostId, daemon: Pid, node: String, lease: Duration) {
         let target = HostId(self.hosts.iter().position(|host| host.name == node).expect("a node of the cluster"));
-        self.judge_fence(host, target);
+        self.judge_fence(host, target, lease - lease / DRIFT_PARTS);
         let id = FenceId(self.new_id());
         let (behaviour, takes) = (self.host(host).mood.fence, self.host(host).mood.fence_takes);
         let limit = self.host(host).config.resources[0].fence_timeout;
@@ -173,14 +173,15 @@ impl Kernel {
     }
 
     /// Only who stood for the lease is fenced, when a majority has not heard it for a whole lease; of two nodes the other one.
-    fn judge_fence(&mut self, host: HostId, target: HostId) {
+    fn judge_fence(&mut self, host: HostId, target: HostId, its_lease: Duration) {
         let resource = &self.host(host).config.resources[0];
         let nodes: Vec<HostId> =
             (0..self.hosts.len()).map(HostId).filter(|at| resource.nodes.contains(&self.host(*at).name)).collect();
+        let lease_of = |by| if by == host { its_lease } else { self.lease_of(by) };
         let misses = |by: &&HostId| {
             let heard = self.fences.heard.get(&(**by, target)).copied().unwrap_or_default();
             // A worker whose daemon was replaced may have heard it a little later than the one that decides.
-            let is_silent = self.now - heard.last + resource.heartbeat_interval / 2 >= self.lease_of(**by);
+            let is_silent = self.now - heard.last + resource.heartbeat_interval / 2 >= lease_of(**by);
             **by != target && (is_silent || self.is_heard_again(**by, target))
         };
         let (missed_by, of) = (nodes.iter().filter(misses).count(), nodes.len());
@@ -189,7 +190,7 @@ impl Kernel {
         if !is_missed {
             let silence = |by: &HostId| {
                 let heard = self.fences.heard.get(&(*by, target)).copied().unwrap_or_default();
-                format!("{} for {:.3?}, lease {:.3?}", self.host(*by).name, now - heard.last, self.lease_of(*by))
+                format!("{} for {:.3?}, lease {:.3?}", self.host(*by).name, now - heard.last, lease_of(*by))
             };
             let silence = nodes.iter().filter(|by| **by != target).map(silence).collect::<Vec<_>>().join("; ");
             self.exclusion.violate(now, format!("{target:?} is fenced, missed by {missed_by} of {of}: {silence}"));
