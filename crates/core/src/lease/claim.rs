@@ -443,6 +443,10 @@ impl Claim {
             }
         }
         let round = round.clone();
+        if self.off.is_none() && self.voters.iter().all(|node| round.granted.contains(node)) {
+            // Everybody has said more since than an answer to an earlier round could.
+            self.rounds.retain(|earlier| earlier.number >= round.number);
+        }
         self.note_epoch(verdict.highest);
         match &mut self.phase {
             Phase::Idle => Outcome::Open,

@@ -384,6 +384,17 @@ fn only_so_many_rounds_are_remembered() {
     assert_eq!(claim, before);
 }
 
+#[test]
+fn rounds_are_forgotten_when_all_have_voted_in_a_later_one() {
+    let mut claim = holder();
+    for (beat, voters) in (1..).zip(["a b", "a c", "a b", "a b c"]) {
+        assert_eq!(claim.rounds.len(), usize::try_from(beat).unwrap(), "somebody may answer late");
+        let ask = claim.renew(at(beat * 1000)).unwrap();
+        voters.split(' ').for_each(|node| _ = claim.on_verdict(at(beat * 1000 + 1), node, &granted(&ask)));
+    }
+    assert_eq!((claim.rounds.len(), claim.until()), (1, Some(at(7000))));
+}
+
 /// The same, with both votes kept since.
 fn kept_holder() -> Claim {
     let mut claim = holder();
