@@ -5,9 +5,9 @@ use std::env::var_os;
 use std::process::Command;
 
 const VARIABLE: &str = "GLIBC_TUNABLES";
-/// No caches for each size of block, no heap for each thread, no stacks of threads that have ended.
-const SPARING: &str =
-    "glibc.malloc.tcache_count=0:glibc.malloc.mxfast=0:glibc.malloc.arena_max=1:glibc.pthread.stack_cache_size=0";
+/// No caches for each size of block, no heap for each thread, no free pages at the end of the heap, no stacks of threads that have ended.
+const SPARING: &str = "glibc.malloc.tcache_count=0:glibc.malloc.mxfast=0:glibc.malloc.arena_max=1:\
+    glibc.malloc.top_pad=0:glibc.malloc.trim_threshold=0:glibc.pthread.stack_cache_size=0";
 
 /// The variable for a process that is to spare memory; none where the administrator has set it.
 #[must_use]
