@@ -21,7 +21,8 @@ use tokio::task::LocalSet;
 
 use crate::ipc::{Channel, Manner, end, take_stdin};
 use crate::os::{clock, log, title};
-use crate::worker::script::{Output, exit_of, prepare, why_not_started};
+use crate::script::output::Output;
+use crate::script::{exit_of, prepare, why_not_started};
 
 /// The title of this process, exactly, which nothing else has.
 pub const TITLE: &str = "hastmon status";

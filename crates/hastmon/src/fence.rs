@@ -17,7 +17,7 @@ use tokio::sync::oneshot;
 use crate::net::source_to;
 use crate::os::thread;
 use crate::resolver::Resolver;
-use crate::worker::{how_ended, why_not_started};
+use crate::script::{how_ended, why_not_started};
 
 /// Bytes of what it says on standard error that are told with its failure.
 const MAX_SAID: usize = 1024;

@@ -21,7 +21,8 @@ use serde::{Deserialize, Serialize};
 use crate::ipc::{BlockingChannel, take_stdin};
 use crate::os::title::{self, Title};
 use crate::os::{background, clock, log, sysexits};
-use crate::worker::{self, exit_of};
+use crate::script::exit_of;
+use crate::worker;
 
 /// The title of this process, exactly, which nothing else has.
 pub const TITLE: &str = "hastmon workers";

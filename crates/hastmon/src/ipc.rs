@@ -63,8 +63,8 @@ pub(crate) enum ToWorker {
 /// All that a worker needs to begin.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Setup {
-    /// What to do.
-    pub(crate) assignment: Assignment,
+    /// What to do. Boxed: reading it in place takes pages of stack, which a worker keeps.
+    pub(crate) assignment: Box<Assignment>,
     /// The name of this node, for the environment of hooks.
     pub(crate) node: String,
     /// The address that outgoing connections leave from; `None`: whatever the system chooses.

@@ -20,7 +20,7 @@ mod net;
 pub mod os;
 pub mod parts;
 mod resolver;
-mod script_file;
+mod script;
 mod session;
 mod store;
 mod succession;

@@ -14,7 +14,7 @@ use tokio::net::unix::pipe;
 
 use crate::os::{clock, process};
 use crate::parts::AFTER_TRIAL;
-use crate::worker::script::{exit_of, prepare, why_not_started};
+use crate::script::{exit_of, prepare, why_not_started};
 
 /// An event that no version of hastmon will have.
 const NO_EVENT: &str = "no-such-event";

@@ -20,7 +20,7 @@ use super::News;
 use crate::os::clock;
 use crate::os::realtime::Starter;
 use crate::parts::{CHECK, ROOM};
-use crate::worker::script::prepare;
+use crate::script::prepare;
 
 /// So often is looked at what stands by: a disk or a unit does not go within moments.
 const LOOK_EVERY: Duration = Duration::from_secs(60);

@@ -1,11 +1,13 @@
 //! The process of the main daemon: one loop that waits for everything at once, asks [`hastmon_core::daemon::Daemon`] what to do, and
 //! does it. Decides nothing itself.
 
+mod beginning;
 mod callers;
 mod checks;
 mod control_socket;
 mod events;
 mod feeder;
+mod fences;
 mod files;
 mod forks;
 mod looks;
@@ -18,10 +20,8 @@ mod trunks;
 mod votes;
 mod workers;
 
-use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::io;
-use std::process::ExitCode;
 use std::rc::Rc;
 
 use hastmon_core::config::{Config, Resource};
@@ -35,34 +35,28 @@ use hastmon_core::told::headline::headline;
 use hastmon_core::worker::ToDaemon;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::{Notify, mpsc, oneshot};
-use tokio::task::LocalSet;
 
+pub use self::beginning::main;
 use self::callers::Callers;
 use self::checks::Checks;
 use self::events::Events;
 use self::feeder::Feeder;
+use self::fences::Fences;
 use self::files::Files;
 use self::looks::Subject;
-use self::notify::Notifier;
 use self::reload::ReloadError;
-use self::sockets::{SocketError, Sockets, listen_addresses};
+use self::sockets::Sockets;
 use self::trunks::Trunks;
 use self::votes::Votes;
 use self::workers::Workers;
 use crate::checker::Call;
-use crate::cli::DaemonArgs;
 use crate::config_file::{LoadError, Source};
-use crate::ipc::Manner;
 use crate::os::alarm::Alarm;
-use crate::os::background::{Readiness, detach_parent};
-use crate::os::pidfile::{Pidfile, PidfileError};
 use crate::os::realtime::Starter;
 use crate::os::service::Manager;
-use crate::os::{clock, log, process, realtime, sysexits, title};
+use crate::os::{clock, log};
 use crate::resolver::{LOOK_EVERY, Resolver};
 use crate::store::writer::What;
-use crate::store::{Store, StoreError};
-use crate::{fence, forker};
 
 /// News from the tasks of this process that wait in line; a task that finds the line full waits, and its peer with it.
 const MAX_NEWS: usize = 256;
@@ -90,167 +84,6 @@ enum News {
     Loaded(Result<(Box<Config>, Sockets), ReloadError>),
 }
 
-/// Why the daemon does not start, or does not end well.
-#[derive(Debug, thiserror::Error)]
-enum StartError {
-    #[error(transparent)]
-    Load(#[from] LoadError),
-    #[error(transparent)]
-    Pidfile(#[from] PidfileError),
-    #[error(transparent)]
-    Socket(#[from] SocketError),
-    #[error(transparent)]
-    Store(#[from] StoreError),
-    #[error("Cannot go to the background: {0}")]
-    Background(io::Error),
-    #[error("Cannot begin: {0}")]
-    System(#[from] io::Error),
-    #[error(
-        "hastmon has ended, but could not stop {0}: it MAY STILL RUN on this node, and another one starts it when the votes are over"
-    )]
-    MayStillRun(String),
-}
-
-impl StartError {
-    const fn exit_code(&self) -> u8 {
-        match self {
-            Self::Load(error) => error.exit_code(),
-            Self::Pidfile(error) => error.exit_code(),
-            Self::Socket(error) => error.exit_code(),
-            Self::Store(error) => error.exit_code(),
-            Self::Background(_) | Self::System(_) => sysexits::OSERR,
-            Self::MayStillRun(_) => sysexits::REFUSED,
-        }
-    }
-}
-
-/// Runs this process as the main daemon, or as the command that puts it into the background.
-pub fn main(args: &DaemonArgs) -> ExitCode {
-    log::init(args.common.debug);
-    let readiness = if args.foreground { Ok(None) } else { Readiness::take() };
-    let end = match readiness {
-        Ok(None) if !args.foreground => return detach_parent(),
-        Ok(readiness) => start(args, readiness),
-        Err(error) => Err(StartError::Background(error)),
-    };
-    let code = match end {
-        Ok(()) => sysexits::OK,
-        Err(StartError::Load(LoadError::Faulty { report, .. })) => {
-            log::report(&report);
-            sysexits::CONFIG
-        }
-        Err(error) => {
-            ::log::error!("{error}");
-            error.exit_code()
-        }
-    };
-    log::flush();
-    ExitCode::from(code)
-}
-
-/// Where votes and pauses are kept, and what is known from before: who waits is looked for later.
-fn open_store(args: &DaemonArgs, config: &mut Config) -> Result<(Store, Found), StartError> {
-    let statedir = args.statedir.clone().unwrap_or_else(|| config.statedir.clone().into());
-    let store = Store::open(&statedir)?;
-    // The one in use is told to who asks, whatever the file says, now or later.
-    config.statedir = store.directory().to_string_lossy().into_owned();
-    // Before roles are taken up: what is paused keeps the one that it had.
-    let (pauses, damaged) = store.read_pauses(clock::unix_time_s())?;
-    damaged.iter().for_each(|error| ::log::error!("{error}"));
-    let names = store.read_names();
-    Ok((store, Found { pauses, names, waiting: BTreeMap::new() }))
-}
-
-fn start(args: &DaemonArgs, readiness: Option<Readiness>) -> Result<(), StartError> {
-    title::set_short_name();
-    let again = forker::start_again(args.foreground)?;
-    let source = Source::new(&args.common)?;
-    let mut config = source.load()?;
-    let listen = listen_addresses(&config.listen)?;
-    let limit = process::raise_descriptor_limit()?;
-    // Before the directory changes.
-    let pidfile_path = std::path::absolute(&args.pidfile)?;
-    let pidfile = Rc::new(RefCell::new(Pidfile::acquire(&args.pidfile)?));
-    let files = Files::new(Rc::clone(&pidfile));
-    let statedir_wanted = args.statedir.is_none().then(|| config.statedir.clone());
-    let (store, found) = open_store(args, &mut config)?;
-    let peers = if args.legacy_peers { PeerProtocol::Legacy } else { PeerProtocol::Lease };
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let run = async {
-        // First: a signal to read the configuration again must not end what has just begun.
-        let signals = Signals::new()?;
-        process::default_signals_for_children();
-        let sockets = Sockets::open(&config, &listen, None)?;
-        let manager = Manager::find();
-        match readiness {
-            Some(readiness) => readiness.ready().map_err(StartError::Background)?,
-            None => log::to_place_of_loop(true)?,
-        }
-        manager.ready();
-        let (news, inbox) = mpsc::channel(MAX_NEWS);
-        let history = events::start_history(news.clone(), &store, config.history_bytes)?;
-        // After the threads that need not be in time, before the one that writes the votes.
-        log::keep_thread();
-        let starter = Rc::new(Starter::new()?);
-        go_first(config.realtime);
-        let events = Events::new(history, Notifier::new(news.clone(), Rc::clone(&starter)));
-        let feeder = Feeder::new(news.clone(), args, &pidfile_path, Rc::clone(&starter));
-        let manner = manner(args, limit.inherited);
-        let checks = Checks::new(news.clone(), manner, Rc::clone(&starter));
-        let workers = Workers::new(news.clone(), manner, pidfile_path, Rc::clone(&starter), config.realtime, again);
-        let callers = Callers::new(news.clone(), sockets, limit.now);
-        let votes = Votes::new(news.clone(), store)?;
-        let resolver = Resolver::knowing(&found.names);
-        let parts_changed = Rc::new(Notify::new());
-        tokio::task::spawn_local(looks::watch(news.clone(), Rc::clone(&starter), Rc::clone(&parts_changed)));
-        tokio::task::spawn_local(looks::keep_room(news.clone(), Rc::clone(&starter)));
-        let shell = Shell {
-            source,
-            callers,
-            starter,
-            workers,
-            checks,
-            feeder,
-            files,
-            trunks: Trunks::new(news.clone(), resolver.clone()),
-            votes,
-            parts_changed,
-            events,
-            resolver,
-            manager,
-            news,
-            opened: None,
-            fences: BTreeMap::new(),
-            names_due: clock::now(),
-            found,
-            statedir_wanted,
-        };
-        shell.run(config, peers, signals, Alarm::new()?, inbox).await
-    };
-    let end = LocalSet::new().block_on(&runtime, Box::pin(run));
-    if let Some(Err(error)) = Rc::into_inner(pidfile).map(|pidfile| pidfile.into_inner().remove()) {
-        ::log::warn!("{error}");
-    }
-    end
-}
-
-/// How this process and those that it starts behave.
-const fn manner(args: &DaemonArgs, descriptor_limit: Option<u64>) -> Manner {
-    Manner { foreground: args.foreground, verbosity: args.common.debug, descriptor_limit }
-}
-
-/// The votes and answers of this node all come from here, and each of the others waits for them: with hundreds of workers that want the
-/// processor as well, it would come last too often. What it starts has none of that.
-fn go_first(realtime: bool) {
-    if realtime {
-        if let Err(why) = realtime::begin() {
-            ::log::warn!("realtime on: {why}; without it a busy machine may look like a dead one to the others");
-        }
-    } else if let Err(error) = realtime::go_first() {
-        ::log::debug!("no precedence over other processes: {error}");
-    }
-}
-
 struct Signals {
     hangup: Signal,
     terminate: Signal,
@@ -271,7 +104,7 @@ impl Signals {
 struct Shell {
     source: Source,
     callers: Callers,
-    /// Starts the fence script without the precedence of this process.
+    /// Starts processes without the precedence of this process.
     starter: Rc<Starter>,
     workers: Workers,
     checks: Checks,
@@ -288,8 +121,7 @@ struct Shell {
     news: mpsc::Sender<News>,
     /// The sockets of the configuration that was read, while it is decided whether it comes into force.
     opened: Option<Sockets>,
-    /// The fence scripts that were called last, for each resource and node: what ends them.
-    fences: BTreeMap<(String, String), oneshot::Sender<()>>,
+    fences: Fences,
     /// When the names of the configuration are looked up again.
     names_due: Instant,
     /// What is known from before the start.
@@ -299,6 +131,7 @@ struct Shell {
 }
 
 impl Shell {
+    /// The loop. Gives the resources that could not be stopped at its end.
     async fn run(
         mut self,
         config: Config,
@@ -306,7 +139,7 @@ impl Shell {
         mut signals: Signals,
         mut alarm: Alarm,
         mut inbox: mpsc::Receiver<News>,
-    ) -> Result<(), StartError> {
+    ) -> Vec<String> {
         let started =
             Event::DaemonStarted { version: env!("CARGO_PKG_VERSION").to_string(), node: config.node.clone() };
         self.source.warn_of_weak_secrets(&config);
@@ -352,10 +185,7 @@ impl Shell {
         self.workers.say_farewell();
         self.events.tell(&daemon, None, Event::DaemonStopped);
         self.events.end(!ended).await;
-        match daemon.left_to_itself() {
-            [] => Ok(()),
-            names => Err(StartError::MayStillRun(names.join(", "))),
-        }
+        daemon.left_to_itself().to_vec()
     }
 
     /// When there is something to do, whatever happens.
@@ -490,32 +320,6 @@ impl Shell {
         self.names_due = clock::now() + LOOK_EVERY;
     }
 
-    /// Calls the fence script of a resource for a node.
-    fn fence(&mut self, daemon: &Daemon, name: &str, node: String) {
-        let settings = daemon.resource(name).map(Supervisor::settings);
-        let Some((resource, path)) = settings.and_then(|settings| Some((settings.clone(), settings.fence.clone()?)))
-        else {
-            return;
-        };
-        let command = fence::command(&path, &resource, &daemon.config().node, &node);
-        let (starter, news, resolver) = (Rc::clone(&self.starter), self.news.clone(), self.resolver.clone());
-        let ways = resource.others.iter().filter(|(_, name)| *name == node).flat_map(|(address, _)| address.ways());
-        let ways: Vec<_> = ways.cloned().collect();
-        let (stops, stop) = oneshot::channel();
-        self.fences.insert((resource.name.clone(), node.clone()), stops);
-        tokio::task::spawn_local(async move {
-            let cut_off = fence::why_cut_off(&ways, &resolver).await;
-            let is_called = cut_off.is_none();
-            let looked = Input::FenceLooked { resource: resource.name.clone(), node: node.clone(), cut_off };
-            let _ = news.send(News::Input(looked)).await;
-            if is_called {
-                let (exit, output) = fence::end(&path, &resource, starter.start(command).await, stop).await;
-                let ended = Input::FenceExited { resource: resource.name, node, exit, output };
-                let _ = news.send(News::Input(ended)).await;
-            }
-        });
-    }
-
     /// Tells the core what came of an action, in the next turn.
     fn tell_self(&self, input: Input) {
         let news = self.news.clone();
@@ -528,12 +332,9 @@ impl Shell {
             match action {
                 Action::Reply { conn, message, keep } => self.callers.reply(conn, message, keep),
                 Action::Close(conn) => self.callers.close(conn),
-                Action::Fence { resource, node } => self.fence(daemon, &resource, node),
-                Action::EndFence { resource, node } => {
-                    // It may have ended.
-                    let _ = self.fences.remove(&(resource, node)).map(|stop| stop.send(()));
-                }
-                Action::StartWorker { id, assignment } => self.workers.start(id, *assignment),
+                Action::Fence { resource, node } => self.fences.call(daemon, &resource, node),
+                Action::EndFence { resource, node } => self.fences.end(resource, node),
+                Action::StartWorker { id, assignment } => self.workers.start(id, assignment),
                 Action::Order { id, order } => self.workers.order(id, order),
                 Action::Carry { id, lease, wake_at } => self.workers.carry(id, lease, wake_at),
                 Action::KillWorker(id) => self.workers.kill(id),

@@ -21,7 +21,7 @@ use crate::history::Record;
 use crate::os::alarm::sleep_until;
 use crate::os::clock;
 use crate::os::realtime::Starter;
-use crate::worker::{how_ended, why_not_started};
+use crate::script::{how_ended, why_not_started};
 
 /// Events that may wait for their call. More would be told when they are old; those that are left out are counted.
 const MAX_WAITING: usize = 64;

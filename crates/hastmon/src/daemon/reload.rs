@@ -15,7 +15,7 @@ use super::sockets::{SocketError, Sockets, listen_addresses};
 use crate::config_file::{LoadError, Source};
 use crate::os::realtime::Starter;
 use crate::os::thread;
-use crate::script_file::why_it_cannot_start;
+use crate::script::file::why_it_cannot_start;
 
 /// Why the daemon goes on with the configuration that it has.
 #[derive(Debug, thiserror::Error)]

@@ -149,7 +149,7 @@ impl Workers {
         }
     }
 
-    pub(super) fn start(&mut self, id: WorkerId, assignment: Assignment) {
+    pub(super) fn start(&mut self, id: WorkerId, assignment: Box<Assignment>) {
         let name = assignment.resource.name.clone();
         let title = worker_title(&assignment.resource.name, assignment.role);
         let hurry = Rc::new(Notify::new());

@@ -9,7 +9,7 @@ use hastmon_core::config::Resource;
 
 use super::{Findings, OTHERS_MAY_WRITE, services};
 use crate::os::filesystem;
-use crate::script_file::ScriptFile;
+use crate::script::file::ScriptFile;
 
 /// The bits of a mode that let somebody run the file.
 const MAY_RUN: u32 = 0o111;

@@ -1,0 +1,193 @@
+//! The start of the main daemon: all that its loop needs is opened, or it says why not and ends with the exit code for that.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::io;
+use std::process::ExitCode;
+use std::rc::Rc;
+
+use hastmon_core::config::Config;
+use hastmon_core::daemon::PeerProtocol;
+use hastmon_core::succession::Found;
+use tokio::sync::{Notify, mpsc};
+use tokio::task::LocalSet;
+
+use super::notify::Notifier;
+use super::sockets::{SocketError, Sockets, listen_addresses};
+use super::{
+    Callers, Checks, Events, Feeder, Fences, Files, MAX_NEWS, Shell, Signals, Trunks, Votes, Workers, events, looks,
+};
+use crate::cli::DaemonArgs;
+use crate::config_file::{LoadError, Source};
+use crate::forker;
+use crate::ipc::Manner;
+use crate::os::alarm::Alarm;
+use crate::os::background::{Readiness, detach_parent};
+use crate::os::pidfile::{Pidfile, PidfileError};
+use crate::os::realtime::Starter;
+use crate::os::service::Manager;
+use crate::os::{clock, log, process, realtime, sysexits, title};
+use crate::resolver::Resolver;
+use crate::store::{Store, StoreError};
+
+/// Why the daemon does not start, or does not end well.
+#[derive(Debug, thiserror::Error)]
+enum StartError {
+    #[error(transparent)]
+    Load(#[from] LoadError),
+    #[error(transparent)]
+    Pidfile(#[from] PidfileError),
+    #[error(transparent)]
+    Socket(#[from] SocketError),
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    #[error("Cannot go to the background: {0}")]
+    Background(io::Error),
+    #[error("Cannot begin: {0}")]
+    System(#[from] io::Error),
+    #[error(
+        "hastmon has ended, but could not stop {0}: it MAY STILL RUN on this node, and another one starts it when the votes are over"
+    )]
+    MayStillRun(String),
+}
+
+impl StartError {
+    const fn exit_code(&self) -> u8 {
+        match self {
+            Self::Load(error) => error.exit_code(),
+            Self::Pidfile(error) => error.exit_code(),
+            Self::Socket(error) => error.exit_code(),
+            Self::Store(error) => error.exit_code(),
+            Self::Background(_) | Self::System(_) => sysexits::OSERR,
+            Self::MayStillRun(_) => sysexits::REFUSED,
+        }
+    }
+}
+
+/// Runs this process as the main daemon, or as the command that puts it into the background.
+pub fn main(args: &DaemonArgs) -> ExitCode {
+    log::init(args.common.debug);
+    let readiness = if args.foreground { Ok(None) } else { Readiness::take() };
+    let end = match readiness {
+        Ok(None) if !args.foreground => return detach_parent(),
+        Ok(readiness) => start(args, readiness),
+        Err(error) => Err(StartError::Background(error)),
+    };
+    let code = match end {
+        Ok(()) => sysexits::OK,
+        Err(StartError::Load(LoadError::Faulty { report, .. })) => {
+            log::report(&report);
+            sysexits::CONFIG
+        }
+        Err(error) => {
+            ::log::error!("{error}");
+            error.exit_code()
+        }
+    };
+    log::flush();
+    ExitCode::from(code)
+}
+
+/// Where votes and pauses are kept, and what is known from before: who waits is looked for later.
+fn open_store(args: &DaemonArgs, config: &mut Config) -> Result<(Store, Found), StartError> {
+    let statedir = args.statedir.clone().unwrap_or_else(|| config.statedir.clone().into());
+    let store = Store::open(&statedir)?;
+    // The one in use is told to who asks, whatever the file says, now or later.
+    config.statedir = store.directory().to_string_lossy().into_owned();
+    // Before roles are taken up: what is paused keeps the one that it had.
+    let (pauses, damaged) = store.read_pauses(clock::unix_time_s())?;
+    damaged.iter().for_each(|error| ::log::error!("{error}"));
+    let names = store.read_names();
+    Ok((store, Found { pauses, names, waiting: BTreeMap::new() }))
+}
+
+fn start(args: &DaemonArgs, readiness: Option<Readiness>) -> Result<(), StartError> {
+    title::set_short_name();
+    let again = forker::start_again(args.foreground)?;
+    let source = Source::new(&args.common)?;
+    let mut config = source.load()?;
+    let listen = listen_addresses(&config.listen)?;
+    let limit = process::raise_descriptor_limit()?;
+    // Before the directory changes.
+    let pidfile_path = std::path::absolute(&args.pidfile)?;
+    let pidfile = Rc::new(RefCell::new(Pidfile::acquire(&args.pidfile)?));
+    let files = Files::new(Rc::clone(&pidfile));
+    let statedir_wanted = args.statedir.is_none().then(|| config.statedir.clone());
+    let (store, found) = open_store(args, &mut config)?;
+    let peers = if args.legacy_peers { PeerProtocol::Legacy } else { PeerProtocol::Lease };
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let run = async {
+        // First: a signal to read the configuration again must not end what has just begun.
+        let signals = Signals::new()?;
+        process::default_signals_for_children();
+        let sockets = Sockets::open(&config, &listen, None)?;
+        let manager = Manager::find();
+        match readiness {
+            Some(readiness) => readiness.ready().map_err(StartError::Background)?,
+            None => log::to_place_of_loop(true)?,
+        }
+        manager.ready();
+        let (news, inbox) = mpsc::channel(MAX_NEWS);
+        let history = events::start_history(news.clone(), &store, config.history_bytes)?;
+        // After the threads that need not be in time, before the one that writes the votes.
+        log::keep_thread();
+        let starter = Rc::new(Starter::new()?);
+        go_first(config.realtime);
+        let events = Events::new(history, Notifier::new(news.clone(), Rc::clone(&starter)));
+        let feeder = Feeder::new(news.clone(), args, &pidfile_path, Rc::clone(&starter));
+        let manner = manner(args, limit.inherited);
+        let checks = Checks::new(news.clone(), manner, Rc::clone(&starter));
+        let workers = Workers::new(news.clone(), manner, pidfile_path, Rc::clone(&starter), config.realtime, again);
+        let callers = Callers::new(news.clone(), sockets, limit.now);
+        let votes = Votes::new(news.clone(), store)?;
+        let resolver = Resolver::knowing(&found.names);
+        let parts_changed = Rc::new(Notify::new());
+        tokio::task::spawn_local(looks::watch(news.clone(), Rc::clone(&starter), Rc::clone(&parts_changed)));
+        tokio::task::spawn_local(looks::keep_room(news.clone(), Rc::clone(&starter)));
+        let shell = Shell {
+            source,
+            callers,
+            fences: Fences::new(news.clone(), Rc::clone(&starter), resolver.clone()),
+            starter,
+            workers,
+            checks,
+            feeder,
+            files,
+            trunks: Trunks::new(news.clone(), resolver.clone()),
+            votes,
+            parts_changed,
+            events,
+            resolver,
+            manager,
+            news,
+            opened: None,
+            names_due: clock::now(),
+            found,
+            statedir_wanted,
+        };
+        let left = shell.run(config, peers, signals, Alarm::new()?, inbox).await;
+        if left.is_empty() { Ok(()) } else { Err(StartError::MayStillRun(left.join(", "))) }
+    };
+    let end = LocalSet::new().block_on(&runtime, Box::pin(run));
+    if let Some(Err(error)) = Rc::into_inner(pidfile).map(|pidfile| pidfile.into_inner().remove()) {
+        ::log::warn!("{error}");
+    }
+    end
+}
+
+/// How this process and those that it starts behave.
+const fn manner(args: &DaemonArgs, descriptor_limit: Option<u64>) -> Manner {
+    Manner { foreground: args.foreground, verbosity: args.common.debug, descriptor_limit }
+}
+
+/// The votes and answers of this node all come from here, and each of the others waits for them: with hundreds of workers that want the
+/// processor as well, it would come last too often. What it starts has none of that.
+fn go_first(realtime: bool) {
+    if realtime {
+        if let Err(why) = realtime::begin() {
+            ::log::warn!("realtime on: {why}; without it a busy machine may look like a dead one to the others");
+        }
+    } else if let Err(error) = realtime::go_first() {
+        ::log::debug!("no precedence over other processes: {error}");
+    }
+}
