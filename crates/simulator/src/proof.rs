@@ -27,7 +27,7 @@ const LIVE_MORE: Duration = Duration::from_secs(20);
 /// ... and for how long, on one node without a break.
 const STEADY: u32 = 8;
 
-/// How often a long run says how far it has come, in cluster hours: about twice a minute on one processor.
+/// How often a long run says how far it has come, in cluster hours: every few minutes on one processor.
 const TOLD_EVERY_HOURS: f64 = 1000.0;
 /// Storms in a hundred in which operators pause the resource.
 const PAUSED_STORMS: u64 = 30;
