@@ -260,7 +260,7 @@ impl Nodes {
                     0 | 1 => Order::Stand { highest: number(input), released: input.flag(), given_back: None },
                     2 => Order::ServedBy(input.flag().then(|| node(input))),
                     3 => Order::PrimaryRuns,
-                    4 => Order::Released,
+                    4 => Order::Complain { at: self.now, released: input.flag() },
                     5 => Order::HandOver(input.flag().then(|| node(input))),
                     6 => Order::Force,
                     7 if input.flag() => Order::StandDown,
@@ -646,14 +646,12 @@ impl Daemons {
                     ..LeaseReport::default()
                 };
                 let lateness = input.flag().then(|| span(input));
-                let (remotes, complaints) = (Vec::new(), u32::MAX);
+                let remotes = Vec::new();
                 let report = Report {
                     state: state(input),
                     attempts: 1,
                     remotes,
-                    complaints,
                     ended: 0,
-                    complained: Vec::new(),
                     lease: Some(lease),
                     lateness,
                     statuses: Vec::new(),

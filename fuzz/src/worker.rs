@@ -357,6 +357,7 @@ impl World {
                 Action::Original(OriginalAction::Complain(address)) => {
                     assert!(self.role == Role::Watchdog && self.secondaries.contains(&address.text));
                 }
+                Action::Tell(ToDaemon::Complained) => assert_eq!(self.role, Role::Watchdog),
                 Action::Tell(ToDaemon::PrimaryGone(_)) => assert_eq!(self.role, Role::Secondary),
                 Action::Tell(ToDaemon::Report(report)) => self.check_report(&report),
                 Action::Event(event) => self.note(&event),

@@ -1,16 +1,12 @@
 //! Counts complaints, and forgets those that are too old to count.
 
 use alloc::collections::VecDeque;
-use alloc::vec::Vec;
 
 use crate::config::MAX_COMPLAINT_COUNT;
 use crate::time::{Duration, Instant};
 
 /// Complaints that are remembered: more than any `complaint_count` may ask for, and still little memory when a peer floods.
 pub const MAX_REMEMBERED: usize = MAX_COMPLAINT_COUNT as usize + 1;
-
-/// Complaints whose times are told: those of a failover.
-const MAX_TOLD: usize = 16;
 
 /// The times of the latest complaints.
 #[derive(Clone, Debug, Default)]
@@ -31,12 +27,6 @@ impl Complaints {
     pub fn within(&self, now: Instant, interval: Duration) -> u32 {
         let recent = self.times.iter().rev().take_while(|time| now.since(**time) <= interval).count();
         u32::try_from(recent).unwrap_or(u32::MAX)
-    }
-
-    /// When the latest of those were, if they are few; none if they are many.
-    pub fn times_within(&self, now: Instant, interval: Duration) -> Vec<Instant> {
-        let recent = self.times.iter().rev().take_while(|time| now.since(**time) <= interval).take(MAX_TOLD + 1);
-        Some(recent.copied().collect()).filter(|times: &Vec<Instant>| times.len() <= MAX_TOLD).unwrap_or_default()
     }
 
     /// Forgets those before `time`.

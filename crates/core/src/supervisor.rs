@@ -316,14 +316,8 @@ impl Supervisor {
 
     /// Complaints that count: a watchdog's own, or those heard.
     pub fn complaints(&self, now: Instant) -> u32 {
-        match (self.role, &self.report) {
-            (Role::Watchdog, Some(report)) if report.complained.is_empty() => report.complaints,
-            (Role::Watchdog, Some(report)) => {
-                let counts = |at: &&Instant| now.since(**at) <= self.settings.complaint_interval;
-                u32::try_from(report.complained.iter().filter(counts).count()).unwrap_or(u32::MAX)
-            }
-            _ => self.complaints.within(now, self.settings.complaint_interval),
-        }
+        let complaints = if self.role == Role::Watchdog { &self.latest.watch.complaints } else { &self.complaints };
+        complaints.within(now, self.settings.complaint_interval)
     }
 
     /// That it leaves, for a node that calls, or for an operator.
@@ -383,6 +377,7 @@ impl Supervisor {
             ToDaemon::Won(grant) => self.on_won(cx, id, grant),
             ToDaemon::PauseHeard(pause) => self.on_pause_heard(cx, pause),
             ToDaemon::PrimaryGone(link) => self.on_primary_gone(cx.now, link),
+            ToDaemon::Complained => self.count_complaint(cx),
             ToDaemon::Alive => self.on_alive(cx),
             ToDaemon::HandOverRefused(_) | ToDaemon::MayRest(_) | ToDaemon::Woke => {}
         }
@@ -404,6 +399,7 @@ impl Supervisor {
             if let Some(lease) = &report.lease {
                 self.peers.mind_voters(cx, &self.settings, lease);
                 self.notice.on_report(lease);
+                self.watch_answers(cx.now, lease);
                 self.highest = self.highest.max(lease.highest);
                 self.stood_for.clone_from(&lease.stands_for);
                 self.peers.fence.note_report(cx.now, &self.settings, &lease.others);
@@ -436,7 +432,7 @@ impl Supervisor {
         let primary = self.primary.and_then(|conn| self.peers.silent_at(&self.settings, conn));
         let peers = self.peers.next_deadline(&self.settings);
         let switchover = self.switchover.as_ref().map(Switchover::deadline);
-        let silence = self.hearing_worker().and_then(|_| self.latest.watch.deadline(&self.settings));
+        let silence = self.complains_at();
         let pause = [self.peers.pause().ends(), self.notes.too_long_at, self.turn.deadline(), self.fence_deadline()];
         let pause = pause.into_iter().chain([self.notice.look_at, self.missed.deadline(), self.nowhere.deadline()]);
         let others =
@@ -462,6 +458,7 @@ impl Supervisor {
         }
         self.replace_silent_worker(cx);
         self.mind_peers(cx);
+        self.mind_watch(cx);
         self.mind_pause(cx);
         self.mind_silence(cx);
         self.mind_fence(cx);

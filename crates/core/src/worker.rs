@@ -1,7 +1,7 @@
 //! One worker: the role of one resource on this node, with the queue of its hooks.
 //!
 //! [`Input`]s with the time go in, [`Action`]s come out: these two are the vocabulary between the worker's decisions and its process.
-//! What the roles decide stands in `primary.rs`, `secondary.rs` and `watchdog.rs`.
+//! What the roles decide stands in `primary.rs` and `secondary.rs`; a watchdog does as it is told (`obedience.rs`).
 
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
@@ -15,6 +15,7 @@ use crate::guardian::Guardian;
 use crate::hardware_watchdog::{self, Guarded};
 use crate::hooks::Hook;
 use crate::lateness::Lateness;
+use crate::originals::polls::Polls;
 use crate::pause::Flag;
 use crate::rate_limit::RateLimit;
 use crate::rest::Duties;
@@ -41,7 +42,6 @@ pub(crate) mod to_daemon;
 pub(crate) mod unreached;
 mod waiting;
 mod watch;
-mod watchdog;
 
 pub use crate::originals::{OriginalAction, OriginalInput};
 pub use action::Action;
@@ -59,7 +59,6 @@ use spacing::Spacing;
 pub use to_daemon::ToDaemon;
 use waiting::Waits;
 use watch::Watch;
-use watchdog::Watchdog;
 
 /// The role machine and what the roles share.
 #[derive(Debug)]
@@ -96,7 +95,12 @@ enum Duty {
     Init,
     Primary(Primary),
     Secondary(Secondary),
-    Watchdog(Watchdog),
+    /// With the lease: the main daemon tells it when to complain.
+    Watchdog {
+        hears_primary: bool,
+    },
+    /// A watchdog among originals.
+    Polls(Polls),
 }
 
 impl Duty {
@@ -104,8 +108,8 @@ impl Duty {
     const fn hears_primary(&self) -> bool {
         match self {
             Self::Secondary(secondary) => secondary.hears_primary(),
-            Self::Watchdog(watchdog) => watchdog.hears_primary(),
-            Self::Primary(_) | Self::Init => false,
+            Self::Watchdog { hears_primary } => *hears_primary,
+            Self::Primary(_) | Self::Polls(_) | Self::Init => false,
         }
     }
 }
@@ -157,7 +161,8 @@ impl Worker {
             Role::Init => Duty::Init,
             Role::Primary => Duty::Primary(Primary::new(now, &base, replaces.as_ref(), has_lease)),
             Role::Secondary => Duty::Secondary(Secondary::new(now)),
-            Role::Watchdog => Duty::Watchdog(Watchdog::new(now, &base, has_lease)),
+            Role::Watchdog if has_lease => Duty::Watchdog { hears_primary: false },
+            Role::Watchdog => Duty::Polls(Polls::new(now, &base.resource)),
         };
         let members = lease.map(|part| {
             let mut members = Box::new(Members::new(now, &base, role, &part));
@@ -235,10 +240,10 @@ impl Worker {
                 let goodbye = ending.goodbye_until.filter(|_| !self.base.guardian.is_vital());
                 [touch, goodbye, self.base.secures_until].into_iter().flatten().min()
             }
-            (None, Duty::Init) => None,
+            (None, Duty::Watchdog { .. } | Duty::Init) => None,
             (None, Duty::Primary(primary)) => Some(primary.next_deadline(&self.base)),
             (None, Duty::Secondary(secondary)) => Some(secondary.next_deadline(&self.base)),
-            (None, Duty::Watchdog(watchdog)) => watchdog.next_deadline(&self.base),
+            (None, Duty::Polls(polls)) => Some(polls.next_heartbeat()),
         };
         let members = self.members.as_deref().filter(|_| self.keeps_in_touch());
         let members = members.map(|members| members.next_deadline(&self.base, self.duty.hears_primary()));
@@ -284,7 +289,7 @@ impl Worker {
                 match &mut self.duty {
                     Duty::Primary(primary) => primary.on_finished(now, &mut self.base, &finished),
                     Duty::Secondary(secondary) => secondary.on_finished(now, &mut self.base, &finished),
-                    Duty::Watchdog(_) | Duty::Init => {}
+                    Duty::Watchdog { .. } | Duty::Polls(_) | Duty::Init => {}
                 }
             }
         }
@@ -296,8 +301,8 @@ impl Worker {
                     why.into_iter().for_each(|why| self.give_up(now, why));
                 }
                 Duty::Secondary(secondary) => secondary.on_timer(now, &mut self.base),
-                Duty::Watchdog(watchdog) => watchdog.on_timer(now, &mut self.base, self.members.as_deref()),
-                Duty::Init => {}
+                Duty::Polls(polls) => polls.on_timer(now, &mut self.base),
+                Duty::Watchdog { .. } | Duty::Init => {}
             }
         }
         if self.keeps_in_touch()
@@ -336,10 +341,7 @@ impl Worker {
                     }
                     primary.outranked_by(GiveUp::Forced { remote });
                 }
-                (members::News::Answer(Role::Primary, State::Run), Duty::Watchdog(watchdog)) => {
-                    watchdog.on_answer_runs(now, &mut self.base);
-                }
-                (members::News::WaitsForTurn, Duty::Watchdog(watchdog)) => watchdog.on_turn_awaited(now, &self.base),
+                (members::News::PrimaryRuns, Duty::Watchdog { .. }) => self.base.set_state(State::Run),
                 (members::News::Gone { holder, epoch }, Duty::Primary(_)) => {
                     self.base.event(Event::LeaseTaken { by: holder, epoch });
                 }
@@ -367,8 +369,8 @@ impl Worker {
                 let why = primary.look_at_the_clock(now, &self.base);
                 why.into_iter().for_each(|why| self.give_up(now, why));
             }
-            Duty::Watchdog(watchdog) => watchdog.on_timer(now, &mut self.base, self.members.as_deref()),
-            Duty::Secondary(_) | Duty::Init => {}
+            Duty::Polls(polls) => polls.on_timer(now, &mut self.base),
+            Duty::Secondary(_) | Duty::Watchdog { .. } | Duty::Init => {}
         }
     }
 
@@ -416,20 +418,14 @@ impl Worker {
     }
 
     fn report(&self, now: Instant) -> Report {
-        let resource = &self.base.resource;
-        let (mut remotes, mut ended, mut complaints, mut complained) = (Vec::new(), 0, 0, Vec::new());
-        match &self.duty {
-            Duty::Init => {}
-            Duty::Primary(primary) => {
-                (remotes, ended) = (primary.remotes(), primary.ended_often(now).unwrap_or(0));
-            }
-            Duty::Secondary(secondary) => remotes = secondary.remotes(resource),
-            Duty::Watchdog(watchdog) => {
-                remotes = watchdog.remotes();
-                (complaints, complained) = (watchdog.complaints(now, resource), watchdog.complained(now, resource));
-            }
-        }
-        let remotes = self.members.as_deref().map_or(remotes, |members| members.remotes(now, &self.base));
+        let remotes = match (&self.members, &self.duty) {
+            (Some(members), _) => members.remotes(now, &self.base),
+            (None, Duty::Primary(primary)) => primary.remotes(),
+            (None, Duty::Secondary(secondary)) => secondary.remotes(&self.base.resource),
+            (None, Duty::Polls(polls)) => polls.reports(),
+            (None, Duty::Watchdog { .. } | Duty::Init) => Vec::new(),
+        };
+        let ended = if let Duty::Primary(primary) = &self.duty { primary.ended_often(now).unwrap_or(0) } else { 0 };
         let mut lease = self.members.as_deref().map(|members| members.report(now, &self.base));
         if let (Some(lease), Duty::Primary(primary)) = (&mut lease, &self.duty)
             && self.base.ending.is_none()
@@ -441,7 +437,7 @@ impl Worker {
         let lateness = self.base.lateness.worst(now, self.base.heartbeat());
         let (state, attempts, statuses) = (self.base.state, self.base.attempts, Vec::new());
         let failures = self.base.failures.told(ended > 0);
-        Report { state, attempts, ended, remotes, complaints, complained, lease, lateness, statuses, failures }
+        Report { state, attempts, ended, remotes, lease, lateness, statuses, failures }
     }
 }
 

@@ -292,7 +292,8 @@ impl Keeper {
     /// the first ones they hear it in turn, or their scripts would leave no time for the takeovers.
     fn order(&mut self, cx: &mut Context<'_>, id: WorkerId, order: Order) {
         let Some(kept) = self.kept.get_mut(&id) else { return cx.out.push(Action::Order { id, order }) };
-        let is_repeated = matches!(order, Order::PrimarySilent { .. } | Order::PrimaryRuns);
+        // A complaint comes again at the next heartbeat, and a watchdog that rests takes the primary for heard.
+        let is_repeated = matches!(order, Order::Complain { released: false, .. } | Order::PrimaryRuns);
         let can_wait = is_repeated || order == Order::Complaint || (order == Order::ServedBy(None) && !kept.fences);
         if kept.wakes || !can_wait || cx.common.pace.may_tell(cx.now) {
             kept.unheard.push(order);

@@ -123,9 +123,7 @@ mod status {
                 state: State::Run,
                 attempts: 2,
                 remotes,
-                complaints: 0,
                 ended: 0,
-                complained: Vec::new(),
                 lease: None,
                 lateness: None,
                 statuses: Vec::new(),
@@ -158,15 +156,14 @@ mod status {
                 state: State::Run,
                 attempts: 0,
                 remotes,
-                complaints: 7,
                 ended: 0,
-                complained: Vec::new(),
                 lease: None,
                 lateness: None,
                 statuses: Vec::new(),
                 failures: Vec::new(),
             },
         );
+        (0..7).for_each(|_| bench.give(Input::Worker(bench.worker(), ToDaemon::Complained)));
         let conn = bench.control(&Request::Status { resources: names(&[RESOURCE]) });
         let Reply::Entries(entries) = status_of(&bench, conn) else { panic!() };
         let status = entries[0].outcome.clone().unwrap();
@@ -174,29 +171,6 @@ mod status {
             status.remotes.iter().map(|remote| (remote.state.as_deref(), remote.role.as_deref())).collect();
         assert_eq!(words, [(Some("run"), Some("primary")), (Some("unknown"), Some("unknown"))]);
         assert_eq!(status.complaints, 7);
-    }
-
-    #[test]
-    fn what_a_watchdog_has_complained_of_is_forgotten_while_its_worker_rests() {
-        let mut bench = DaemonBench::new("role_on_start watchdog complaint_interval 60");
-        let complained = [1, 50].map(|ago| bench.now - s(ago)).to_vec();
-        let state = State::Run;
-        let (remotes, statuses, failures) = (Vec::new(), Vec::new(), Vec::new());
-        let told = Report {
-            state,
-            attempts: 0,
-            ended: 0,
-            remotes,
-            complaints: 2,
-            complained,
-            lease: None,
-            lateness: None,
-            statuses,
-            failures,
-        };
-        report(&mut bench, told);
-        let mut count = |after| bench.daemon.resources()[0].complaints(bench.now + after);
-        assert_eq!([s(0), s(10), s(11), s(60)].map(&mut count), [2, 2, 1, 0]);
     }
 
     #[test]

@@ -1,11 +1,12 @@
-//! The polls of a watchdog: it asks every remote for role and state at each heartbeat. Decides when a round is over, and whether a primary runs the
-//! resource by what was answered.
+//! The polls of a watchdog: it asks every remote for role and state at each heartbeat. Decides when a round is over, and complains when no primary runs
+//! the resource by what was answered.
 
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
 use crate::config::{Address, Resource};
 use crate::event::Event;
+use crate::hooks::Hook;
 use crate::originals::action::OriginalAction;
 use crate::time::{Instant, next_beat};
 use crate::types::{Role, State};
@@ -13,6 +14,7 @@ use crate::worker::action::Action;
 use crate::worker::base::Base;
 use crate::worker::ids::LinkId;
 use crate::worker::report::RemoteReport;
+use crate::worker::to_daemon::ToDaemon;
 use crate::worker::unreached::Unreached;
 
 #[derive(Debug)]
@@ -21,12 +23,6 @@ pub(crate) struct Polls {
     list: Vec<Polled>,
     /// A round is under way that no judgement has ended yet.
     round_open: bool,
-}
-
-/// What a round has come to: whether a primary runs the resource.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Verdict {
-    pub(crate) runs: bool,
 }
 
 #[derive(Debug)]
@@ -69,23 +65,16 @@ impl Polls {
     }
 
     /// At a heartbeat, who has not answered by now counts as silent: the settings promise a takeover in heartbeats, not in time-outs.
-    pub(crate) fn on_timer(&mut self, now: Instant, base: &mut Base) -> Option<Verdict> {
-        if now < self.next_heartbeat {
-            return None;
-        }
-        let late = now.since(self.next_heartbeat);
-        let is_late = late > base.heartbeat() / 2;
-        if is_late {
-            // The silence may be mine: begin anew instead of complaining.
-            base.event(Event::WokeLate { by: late });
-        }
-        (self.round_open && !is_late).then(|| self.judge())
-    }
-
-    /// Begins the next round, if it is time.
-    pub(crate) fn ask_again(&mut self, now: Instant, base: &mut Base) {
+    pub(crate) fn on_timer(&mut self, now: Instant, base: &mut Base) {
         if now < self.next_heartbeat {
             return;
+        }
+        let late = now.since(self.next_heartbeat);
+        if late > base.heartbeat() / 2 {
+            // The silence may be mine: begin anew instead of complaining.
+            base.event(Event::WokeLate { by: late });
+        } else if self.round_open {
+            self.judge(now, base);
         }
         self.next_heartbeat = next_beat(self.next_heartbeat, now, base.heartbeat());
         self.round_open = true;
@@ -98,14 +87,15 @@ impl Polls {
         }
     }
 
-    /// One has answered, or why not; the verdict, if all have.
+    /// One has answered, or why not. The round is over when all have.
     pub(crate) fn on_answer(
         &mut self,
+        now: Instant,
         base: &mut Base,
         link: LinkId,
         answer: Result<(Role, State), String>,
-    ) -> Option<Verdict> {
-        let remote = self.list.iter_mut().find(|remote| remote.poll == Some(link))?;
+    ) {
+        let Some(remote) = self.list.iter_mut().find(|remote| remote.poll == Some(link)) else { return };
         remote.poll = None;
         match answer {
             Ok(known) => {
@@ -122,16 +112,20 @@ impl Polls {
                 }
             }
         }
-        (self.round_open && self.list.iter().all(|remote| remote.poll.is_none())).then(|| self.judge())
+        if self.round_open && self.list.iter().all(|remote| remote.poll.is_none()) {
+            self.judge(now, base);
+        }
     }
 
-    fn judge(&mut self) -> Verdict {
+    /// The end of a round: the secondaries are told when no primary runs the resource.
+    fn judge(&mut self, now: Instant, base: &mut Base) {
         self.round_open = false;
-        Verdict { runs: self.list.iter().any(Polled::runs) }
-    }
-
-    /// Tells the secondaries that no primary runs the resource.
-    pub(crate) fn complain(&self, base: &mut Base) {
+        if self.list.iter().any(Polled::runs) {
+            return base.set_state(State::Run);
+        }
+        base.set_state(State::Unknown);
+        base.tell(ToDaemon::Complained);
+        base.call(now, Hook::Complain, "no primary runs the resource");
         for remote in self.list.iter().filter(|remote| matches!(remote.known, Some((Role::Secondary, _)))) {
             base.act(Action::Original(OriginalAction::Complain(remote.address.clone())));
         }
@@ -161,3 +155,6 @@ impl Polls {
         self.list.iter().map(report).collect()
     }
 }
+
+#[cfg(test)]
+mod tests;

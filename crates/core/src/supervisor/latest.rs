@@ -24,7 +24,7 @@ pub(super) struct Latest {
     pub(super) told_stuck: bool,
     /// When it was told of a poll last.
     pub(super) told_poll: Option<Instant>,
-    /// Watchdog with the lease: what it is told of the primary.
+    /// Watchdog: the silence of primaries, and the complaints of it.
     pub(super) watch: Watch,
     pub(super) rests: Rests,
 }

@@ -153,12 +153,7 @@ impl Supervisor {
                 self.on_freed(cx, Freed::Released, false);
             }
             News::Released { to_us, reserve } => {
-                if self.role == Role::Watchdog
-                    && let Process::Running(id) = self.worker
-                {
-                    self.latest.watch.on_released(cx.now);
-                    cx.out.push(Action::Order { id, order: Order::Released });
-                }
+                self.watch_release(cx);
                 if to_us {
                     // Whatever its own starts came to: the operator of a switchover wants it here.
                     self.hold_off_until = None;
@@ -203,33 +198,11 @@ impl Supervisor {
                 let from = self.peers.address(conn).map_or_else(|| node.to_string(), ToString::to_string);
                 cx.out.push(Action::Order { id, order: Order::ServedBy(Some(from)) });
             }
-            Role::Watchdog if state == State::Run => {
-                let reported = self.report.as_ref().map(|report| report.state);
-                if self.latest.watch.on_runs(cx.now, reported) {
-                    cx.out.push(Action::Order { id, order: Order::PrimaryRuns });
-                }
-            }
+            Role::Watchdog if state == State::Run => self.watch_primary(cx),
             Role::Primary if !holds && self.peers.expects_the_lease(conn) => {
                 self.yield_to(cx, node.to_string(), priority);
             }
             Role::Init | Role::Primary | Role::Secondary | Role::Watchdog => {}
-        }
-    }
-
-    /// The worker of a watchdog that takes the primary for heard.
-    pub(super) fn hearing_worker(&self) -> Option<WorkerId> {
-        let hears = self.report.as_ref().is_some_and(|report| report.state == State::Run);
-        match self.worker {
-            Process::Running(id) if self.role == Role::Watchdog && !self.legacy && hears => Some(id),
-            _ => None,
-        }
-    }
-
-    pub(super) fn tell_silence(&mut self, cx: &mut Context<'_>) {
-        if let Some(id) = self.hearing_worker()
-            && let Some(since) = self.latest.watch.tell_silence(cx.now, &self.settings)
-        {
-            cx.out.push(Action::Order { id, order: Order::PrimarySilent { since } });
         }
     }
 
@@ -263,7 +236,6 @@ impl Supervisor {
         self.peers.drop_silent(cx, &self.settings);
         self.peers.note_expired(cx, &self.settings);
         self.mind_primary(cx);
-        self.tell_silence(cx);
         self.mind_switchover(cx);
     }
 

@@ -14,6 +14,8 @@ impl Supervisor {
         let is_busy = self.leaving || self.is_paused() || self.switchover.is_some() || self.wanted_by.is_some();
         // Of two nodes the holder must be the first to notice that they do not hear each other.
         let must_watch = self.peers.fence.is_busy() || (self.latest.acts_as_primary && is_fenced_pair(&self.settings));
+        // The keeper holds back what a watchdog is told, so one that rests must have been told last that a primary runs.
+        let must_watch = must_watch || (self.role == Role::Watchdog && !self.latest.watch.is_heard);
         matches!(self.worker, Process::Running(_))
             && !is_busy
             && !must_watch
@@ -92,9 +94,7 @@ impl Supervisor {
             Role::Init => true,
             Role::Primary => false,
             Role::Secondary => !holds || self.primary == Some(conn),
-            Role::Watchdog => {
-                state != State::Run || self.latest.watch.goes_on(now, self.report.as_ref().map(|report| report.state))
-            }
+            Role::Watchdog => state != State::Run || self.latest.watch.goes_on(now),
         };
         if is_known && holds {
             self.notice.hear(now);

@@ -1,68 +1,113 @@
-//! What the main daemon of a watchdog hears of the primary, so that its worker need not be woken at every heartbeat: it is told when a primary
-//! that runs the resource is heard, and when it is not heard any more. Both are said again until the worker's report shows that they have
-//! arrived.
+//! A watchdog: it complains at each heartbeat at which no primary runs the resource. Decides when, and counts the complaints.
+//!
+//! A secondary waits for a node that holds the lease (`notice.rs`); a watchdog also complains of one that holds it and runs nothing. Among originals
+//! the worker polls, and its complaints are only counted here.
 
-use crate::config::Resource;
+use super::{Context, Process, Supervisor};
+use crate::complaints::Complaints;
+use crate::event::Event;
 use crate::time::Instant;
 use crate::timing::complaint_after;
-use crate::types::State;
+use crate::types::Role;
+use crate::worker::order::Order;
+use crate::worker::report::LeaseReport;
 
 #[derive(Debug, Default)]
 pub(super) struct Watch {
-    /// When a primary said last that it runs the resource.
-    heard: Option<Instant>,
-    told: Told,
-}
-
-/// What the worker was told last, since it has begun.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum Told {
-    /// Nothing. Though it may find out by asking that a primary runs the resource, it goes on asking until it is told.
-    #[default]
-    Nothing,
-    /// That a primary runs the resource.
-    Runs,
-    /// At this time, that none does.
-    Silence(Instant),
+    /// The beginning of the silence. `None` until the worker has told of the other nodes: before that it hears no orders.
+    since: Option<Instant>,
+    /// Heartbeats of the silence that were complained of.
+    complained: u32,
+    /// A primary that runs the resource beats to this node. The worker need not ask then, and may rest.
+    pub(super) is_heard: bool,
+    /// The last time that a primary has answered the worker that it runs the resource.
+    answered: Option<Instant>,
+    /// Since when another node waits for its turn to start the resource.
+    turn_awaited: Option<Instant>,
+    pub(super) complaints: Complaints,
 }
 
 impl Watch {
-    /// A primary says that it runs the resource; whether the worker must be told. `reported`: the state that it has reported last; one that
-    /// has not begun hears nothing.
-    pub(super) fn on_runs(&mut self, now: Instant, reported: Option<State>) -> bool {
-        self.heard = Some(now);
-        let tells_now = if reported.is_some() { Told::Runs } else { Told::Nothing };
-        core::mem::replace(&mut self.told, tells_now) != Told::Runs || reported != Some(State::Run)
+    const fn begin_anew(&mut self, now: Instant) {
+        (self.since, self.complained) = (Some(now), 0);
     }
 
-    /// The same, where the worker knows that already; whether it does.
-    pub(super) fn goes_on(&mut self, now: Instant, reported: Option<State>) -> bool {
-        let is_known = self.told == Told::Runs && reported == Some(State::Run);
-        self.heard = if is_known { Some(now) } else { self.heard };
-        is_known
-    }
-
-    /// The worker has been told that the lease was given back: it takes the primary for silent.
-    pub(super) const fn on_released(&mut self, now: Instant) {
-        self.told = Told::Silence(now);
-    }
-
-    /// When the silence is to be told, to a worker that takes the primary for heard: when the first complaint is due.
-    pub(super) fn deadline(&self, settings: &Resource) -> Option<Instant> {
-        let heard = self.heard?;
-        Some(match self.told {
-            Told::Nothing | Told::Runs => heard + complaint_after(settings, 1),
-            Told::Silence(at) => at + settings.heartbeat_interval,
-        })
-    }
-
-    /// Since when there is silence, if the worker is to be told of it now.
-    pub(super) fn tell_silence(&mut self, now: Instant, settings: &Resource) -> Option<Instant> {
-        self.deadline(settings).filter(|due| now >= *due)?;
-        match core::mem::replace(&mut self.told, Told::Silence(now)) {
-            Told::Nothing | Told::Runs => self.heard,
-            // It was left to rest: its first complaint is due now, and it is not late.
-            Told::Silence(_) => self.heard.max(Some(now - complaint_after(settings, 1))),
+    /// A primary runs the resource; true: that is no news for the worker.
+    pub(super) const fn goes_on(&mut self, now: Instant) -> bool {
+        if self.is_heard {
+            self.begin_anew(now);
         }
+        self.is_heard
     }
 }
+
+impl Supervisor {
+    /// The beginning of the silence, while this node is a watchdog with the lease.
+    fn watches_since(&self) -> Option<Instant> {
+        self.latest.watch.since.filter(|_| self.role == Role::Watchdog && matches!(self.worker, Process::Running(_)))
+    }
+
+    /// When the next complaint is due.
+    pub(super) fn complains_at(&self) -> Option<Instant> {
+        Some(self.watches_since()? + complaint_after(&self.settings, self.latest.watch.complained.saturating_add(1)))
+    }
+
+    /// A primary says in a beat that it runs the resource.
+    pub(super) fn watch_primary(&mut self, cx: &mut Context<'_>) {
+        if self.watches_since().is_some() && !self.latest.watch.goes_on(cx.now) {
+            self.latest.watch.is_heard = true;
+            self.latest.watch.begin_anew(cx.now);
+            self.order(cx, Order::PrimaryRuns);
+        }
+    }
+
+    /// The answers of the other nodes to the worker. A primary may be heard in no other way. A node that waits for its turn minds the resource, but
+    /// is believed no longer than a complaint counts.
+    pub(super) fn watch_answers(&mut self, now: Instant, lease: &LeaseReport) {
+        let watch = &mut self.latest.watch;
+        let has_answered = lease.others.primary_answered() > watch.answered;
+        watch.answered = watch.answered.max(lease.others.primary_answered());
+        watch.turn_awaited = lease.turn_awaited.then(|| watch.turn_awaited.unwrap_or(now));
+        let is_awaited = watch.turn_awaited.is_some_and(|since| now.since(since) < self.settings.complaint_interval);
+        if watch.since.is_none() || (!watch.is_heard && (has_answered || is_awaited)) {
+            watch.begin_anew(now);
+        }
+    }
+
+    /// The lease was given back: nobody need wait for its end.
+    pub(super) fn watch_release(&mut self, cx: &mut Context<'_>) {
+        if self.watches_since().is_some() {
+            self.latest.watch.goes_on(cx.now);
+            self.complain(cx, true);
+        }
+    }
+
+    /// Complains of silence that has lasted for another heartbeat.
+    pub(super) fn mind_watch(&mut self, cx: &mut Context<'_>) {
+        let Some(late) = self.complains_at().filter(|due| cx.now >= *due).map(|due| cx.now.since(due)) else { return };
+        if late > self.settings.heartbeat_interval / 2 {
+            // The silence may be this daemon's own.
+            self.latest.watch.begin_anew(cx.now);
+            self.event(cx, Event::WokeLate { by: late });
+        } else {
+            self.latest.watch.complained = self.latest.watch.complained.saturating_add(1);
+            self.complain(cx, false);
+        }
+    }
+
+    fn complain(&mut self, cx: &mut Context<'_>, released: bool) {
+        self.latest.watch.is_heard = false;
+        self.count_complaint(cx);
+        self.order(cx, Order::Complain { at: cx.now, released });
+    }
+
+    /// This node complains.
+    pub(super) fn count_complaint(&mut self, cx: &mut Context<'_>) {
+        self.latest.watch.complaints.add(cx.now);
+        let count = self.latest.watch.complaints.within(cx.now, self.settings.complaint_interval);
+        self.event(cx, Event::Complaining { count });
+    }
+}
+
+#[cfg(test)]
+mod tests;

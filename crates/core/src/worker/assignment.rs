@@ -62,8 +62,7 @@ impl Assignment {
                 | Order::StandDown
                 | Order::ServedBy(_)
                 | Order::PrimaryRuns
-                | Order::PrimarySilent { .. }
-                | Order::Released
+                | Order::Complain { .. }
                 | Order::HandOver(_)
                 | Order::Force
                 | Order::Fenced { .. }

@@ -39,7 +39,7 @@ impl Worker {
                 self.tell_left_running(is_busy);
             }
             Duty::Secondary(_) => self.base.leaves_running = !self.base.must_stop && !is_busy,
-            Duty::Watchdog(_) | Duty::Init => {}
+            Duty::Watchdog { .. } | Duty::Polls(_) | Duty::Init => {}
         }
     }
 
@@ -139,7 +139,7 @@ impl Worker {
             Duty::Secondary(_) => {
                 (begins || is_more_urgent) && mode >= EndMode::Leaving && self.base.state != State::Stopped
             }
-            Duty::Watchdog(_) | Duty::Init => false,
+            Duty::Watchdog { .. } | Duty::Polls(_) | Duty::Init => false,
         };
         if must_stop && !self.base.leaves_running {
             if is_off(Rule::StopThenRelease)
@@ -192,7 +192,7 @@ impl Worker {
                     originals.into_iter().for_each(|all| all.close_all(now, &mut self.base, tell_script));
                 }
                 Duty::Secondary(secondary) => secondary.close(now, &mut self.base, tell_script),
-                Duty::Watchdog(_) | Duty::Init => {}
+                Duty::Watchdog { .. } | Duty::Polls(_) | Duty::Init => {}
             }
         }
         let is_vital = self.base.guardian.is_vital();

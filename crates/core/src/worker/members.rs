@@ -48,10 +48,8 @@ const AWAKE_BEATS: u32 = 8;
 pub(crate) enum News {
     /// The lease is won.
     Won(Grant),
-    /// A member has answered: what it is, and how its resource does.
-    Answer(Role, State),
-    /// A member has answered that it waits for its turn to start the resource.
-    WaitsForTurn,
+    /// A member has answered that it is primary and runs the resource.
+    PrimaryRuns,
     /// Another node is primary, and better.
     Outranked { remote: String, theirs: i32 },
     /// Another node runs it by the word of an operator.

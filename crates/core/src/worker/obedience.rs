@@ -7,11 +7,13 @@ use super::order::Order;
 use super::report::Farewell;
 use super::{Duty, Rest, Worker};
 use crate::config::Resource;
+use crate::event::Event;
 use crate::hooks::{Hook, Outcome};
 use crate::lease::{GivenBack, Verdict};
 use crate::pause::{Flag, Pause};
 use crate::rest::Duties;
-use crate::time::Instant;
+use crate::time::{Duration, Instant};
+use crate::types::State;
 use crate::worker::to_daemon::ToDaemon;
 
 /// A secondary stands for the lease for at least so many heartbeats after it was told to.
@@ -51,13 +53,11 @@ impl Worker {
             (Order::Stand { highest, given_back, .. }, Duty::Primary(_)) => self.ask_again(now, highest, given_back),
             (Order::StandDown, Duty::Secondary(_)) => self.stand_down(),
             (Order::ServedBy(primary), Duty::Secondary(_)) => self.served_by(now, primary),
-            (Order::PrimaryRuns, Duty::Watchdog(watchdog)) => watchdog.on_primary_runs(&mut self.base),
-            (Order::PrimarySilent { since }, Duty::Watchdog(watchdog)) => watchdog.on_silence(since),
-            (Order::Released, Duty::Watchdog(watchdog)) => {
-                if let Some(members) = &self.members {
-                    watchdog.on_released(now, &mut self.base, members);
-                }
+            (Order::PrimaryRuns, Duty::Watchdog { hears_primary }) => {
+                *hears_primary = true;
+                self.base.set_state(State::Run);
             }
+            (Order::Complain { at, released }, Duty::Watchdog { .. }) => self.complain(now, now.since(at), released),
             (Order::HandOver(to), Duty::Primary(_)) => self.hand_over(now, to),
             (Order::HandOver(_), Duty::Secondary(_)) => self.fetch(now),
             (Order::Force, Duty::Primary(_)) => self.members.iter_mut().for_each(|members| members.force()),
@@ -79,13 +79,23 @@ impl Worker {
                 | Order::StandDown
                 | Order::ServedBy(_)
                 | Order::PrimaryRuns
-                | Order::PrimarySilent { .. }
-                | Order::Released
+                | Order::Complain { .. }
                 | Order::HandOver(_)
                 | Order::Force,
                 _,
             ) => {}
         }
+    }
+
+    /// A watchdog complains. Orders pile up while this process is frozen: the silence that they tell of may be over.
+    fn complain(&mut self, now: Instant, late: Duration, released: bool) {
+        if late > self.base.heartbeat() / 2 && !released {
+            return self.base.event(Event::WokeLate { by: late });
+        }
+        self.duty = Duty::Watchdog { hears_primary: false };
+        self.base.set_state(State::Unknown);
+        self.members.iter().for_each(|members| members.complain(&mut self.base, released));
+        self.base.call(now, Hook::Complain, "no primary runs the resource");
     }
 
     /// The main daemon has answered for this node.
@@ -108,8 +118,8 @@ impl Worker {
         match &mut self.duty {
             Duty::Primary(primary) => primary.reconfigure(now, &mut self.base, &old),
             Duty::Secondary(secondary) => secondary.reconfigure(now, &mut self.base),
-            Duty::Watchdog(watchdog) => watchdog.reconfigure(now, &mut self.base, &old),
-            Duty::Init => {}
+            Duty::Polls(polls) => polls.reconfigure(now, &mut self.base, &old),
+            Duty::Watchdog { .. } | Duty::Init => {}
         }
     }
 

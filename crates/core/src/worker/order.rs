@@ -62,15 +62,15 @@ pub enum Order {
     StandDown,
     /// Secondary: a primary has connected to this node; `None`: no longer.
     ServedBy(Option<String>),
-    /// Watchdog: a primary runs the resource, and says so at every heartbeat, until the next order tells otherwise.
+    /// Watchdog: a primary that runs the resource is heard, until the next complaint. The worker need not ask.
     PrimaryRuns,
-    /// Watchdog: no primary has said so since then.
-    PrimarySilent {
-        /// When it was said last.
-        since: Instant,
+    /// Watchdog: tell the secondaries and the script that no primary runs the resource.
+    Complain {
+        /// When that was decided.
+        at: Instant,
+        /// The lease was given back, so nobody need wait for its end.
+        released: bool,
     },
-    /// Watchdog: the lease was given back, so nobody need wait for its end.
-    Released,
     /// Primary: hand the resource over to this node if it is ready, or to the best of those that are. Secondary: have the primary hand it over to this one.
     HandOver(Option<String>),
     /// Primary: an operator answers for going on without a majority.

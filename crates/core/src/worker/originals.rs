@@ -17,9 +17,7 @@ impl Worker {
             (OriginalInput::PrimaryLost { link, why }, Duty::Secondary(secondary)) => {
                 secondary.served().on_lost(now, base, link, why);
             }
-            (OriginalInput::Polled { link, answer }, Duty::Watchdog(watchdog)) => {
-                watchdog.on_answer(now, base, link, answer);
-            }
+            (OriginalInput::Polled { link, answer }, Duty::Polls(polls)) => polls.on_answer(now, base, link, answer),
             (OriginalInput::Heartbeat { .. } | OriginalInput::PrimaryLost { .. } | OriginalInput::Polled { .. }, _) => {
             }
         }

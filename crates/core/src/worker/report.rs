@@ -26,10 +26,6 @@ pub struct Report {
     pub ended: u32,
     /// The remotes, in the order of the configuration.
     pub remotes: Vec<RemoteReport>,
-    /// Watchdog: its own complaints within the interval.
-    pub complaints: u32,
-    /// When those were, if they are few: they are forgotten one after the other, also while it rests.
-    pub complained: Vec<Instant>,
     /// How it stands with the lease; `None` without one.
     pub lease: Option<LeaseReport>,
     /// How late the worker woke up at worst in the last minute; `None` when that is not worth a word.

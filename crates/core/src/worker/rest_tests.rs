@@ -68,7 +68,6 @@ fn who_has_had_nothing_to_tell_for_some_heartbeats_offers_what_it_does_at_each()
     assert_eq!((held.majority, held.lease, held.ask.kind, held.ask.epoch), (2, s(3), Kind::Renew, 1));
     for (role, status) in [(Role::Secondary, Some(1)), (Role::Watchdog, None)] {
         let mut cluster = calm(role, &["b", "c"], "");
-        // The watchdog has complained at first, which its main daemon forgets for it.
         let duties = (0..8).find_map(|_| {
             cluster.wait(s(1));
             offered(&mut cluster)

@@ -74,7 +74,7 @@ impl Worker {
         match &mut self.duty {
             Duty::Primary(primary) => primary.wake(now),
             Duty::Secondary(secondary) => secondary.wake(now),
-            Duty::Watchdog(_) | Duty::Init => {}
+            Duty::Watchdog { .. } | Duty::Polls(_) | Duty::Init => {}
         }
         self.members.iter_mut().for_each(|members| members.wake(now));
         self.base.report_due = now;
@@ -133,11 +133,7 @@ impl Worker {
             (Duty::Secondary(secondary), State::Stopped) if secondary.is_calm() => {
                 (Some(1), if secondary.hears_primary() { REST_BEATS } else { 1 })
             }
-            (Duty::Watchdog(watchdog), State::Run)
-                if watchdog.hears_primary() && watchdog.has_few_complaints(now, &self.base.resource) =>
-            {
-                (None, REST_BEATS)
-            }
+            (Duty::Watchdog { hears_primary: true }, State::Run) => (None, REST_BEATS),
             _ => return None,
         };
         let (sessions, lease) = members.duties(now, &self.base)?;

@@ -28,6 +28,8 @@ pub enum ToDaemon {
     PauseHeard(Pause),
     /// Secondary: the connection from the primary is gone.
     PrimaryGone(LinkId),
+    /// Watchdog among originals: its polls have found no primary, and it has complained.
+    Complained,
     /// Nothing has happened for a while: the main daemon may do this for the worker, and tell it to rest.
     MayRest(Duties),
     /// It rests, and is alive.

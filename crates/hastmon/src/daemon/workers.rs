@@ -239,7 +239,11 @@ impl Workers {
     /// Says whether it will be told. That a worker is stuck is the core's to say, once.
     fn tell(&self, id: WorkerId, message: ToWorker, descriptors: Vec<OwnedFd>) -> bool {
         let Some(handle) = self.running.get(&id) else { return false };
-        let is_due = !matches!(message, ToWorker::Order(Order::Polled | Order::Complaint) | ToWorker::Serve { .. });
+        let is_due = !matches!(
+            message,
+            ToWorker::Order(Order::Polled | Order::Complaint | Order::Complain { released: false, .. })
+                | ToWorker::Serve { .. }
+        );
         if !is_due && handle.orders.capacity() <= MAX_DUE_ORDERS {
             return false;
         }

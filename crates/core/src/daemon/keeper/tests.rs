@@ -73,6 +73,10 @@ fn rest(mut bench: DaemonBench, role: Role, duties: &Duties) -> DaemonBench {
     let until = bench.now + s(3);
     let state = if role == Role::Primary { Of::Run } else { Of::Stopped };
     bench.reports(state, (role == Role::Primary).then(|| held(until)));
+    if role == Role::Watchdog {
+        bench.reports(Of::Run, Some(LeaseReport::default()));
+        bench.peer("b", Role::Primary, 1, Of::Run);
+    }
     bench.take();
     bench.give(Input::Worker(id, ToDaemon::MayRest(duties.clone())));
     assert!(bench.orders().is_empty(), "there are no trunks yet");
@@ -252,7 +256,7 @@ fn a_status_that_takes_too_long_is_the_workers_to_mind() {
 
 #[test]
 fn who_begins_to_rest_is_heard_at_the_next_heartbeat_and_then_at_every_third() {
-    let mut bench = resting_with(Role::Watchdog, &Duties { beats: 3, status: None, ..duties(Role::Watchdog) });
+    let mut bench = resting_with(Role::Secondary, &Duties { beats: 3, status: None, ..duties(Role::Secondary) });
     let spoke: Vec<bool> = (0..7)
         .map(|_| {
             bench.take();
@@ -359,14 +363,22 @@ fn in_a_crowd_a_standby_hears_of_complaints_once_and_before_the_order_that_canno
 #[test]
 fn in_a_crowd_a_watchdog_hears_of_silence_later_and_does_not_take_itself_for_late() {
     let mut bench = resting_with(Role::Watchdog, &Duties { status: None, ..duties(Role::Watchdog) });
-    bench.reports(Of::Run, None);
     crowd(&mut bench);
-    bench.peer("b", Role::Primary, 1, Of::Run);
     let heard = bench.now;
     bench.wait(s(2));
     assert_eq!(bench.orders(), []);
     bench.wait(s(1));
-    assert_eq!(bench.orders(), [wake(None), Order::PrimarySilent { since: heard + s(1) }]);
+    assert_eq!(bench.orders(), [wake(None), Order::Complain { at: heard + ms(2_500), released: false }]);
+}
+
+#[test]
+fn a_watchdog_that_complains_does_not_begin_to_rest() {
+    let duties = Duties { status: None, ..duties(Role::Watchdog) };
+    let mut bench = resting_with(Role::Watchdog, &duties);
+    bench.wait(s(2));
+    bench.take();
+    bench.give(Input::Worker(bench.worker(), ToDaemon::MayRest(duties)));
+    assert_eq!(bench.orders(), []);
 }
 
 #[test]

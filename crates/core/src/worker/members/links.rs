@@ -144,8 +144,7 @@ impl Members {
         }
         let is_in_vain = is_forced_in_vain(base, &self.claim, &heard);
         self.claim.note_epoch(heard.epoch);
-        self.news.push(News::Answer(heard.role, heard.state));
-        self.news.extend(heard.waits_for_turn.then_some(News::WaitsForTurn));
+        self.news.extend(((heard.role, heard.state) == (Role::Primary, State::Run)).then_some(News::PrimaryRuns));
         self.news.extend(yields);
         if self.role == Role::Primary && heard.role == Role::Secondary && !member.script_knows {
             member.script_knows = true;

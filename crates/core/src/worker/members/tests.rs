@@ -77,7 +77,7 @@ fn who_hears_a_primary_beats_at_every_third_heartbeat_until_there_is_something_t
         let mut cluster = Cluster::new(role, &["b", "c"], "", "");
         let told = |now, on: bool| match role {
             Role::Watchdog if on => Order::PrimaryRuns,
-            Role::Watchdog => Order::PrimarySilent { since: now },
+            Role::Watchdog => Order::Complain { at: now, released: false },
             _ => Order::ServedBy(on.then(|| "b".to_string())),
         };
         let count = |cluster: &mut Cluster, on: bool| {
@@ -599,91 +599,31 @@ fn a_longer_stop_counts_from_the_lease_on_that_was_won_for_it() {
 }
 
 #[test]
-fn a_watchdog_hands_on_that_the_lease_was_released_and_complains_of_silence() {
-    let mut cluster = Cluster::new(Role::Watchdog, &["b", "c"], "", "");
-    cluster.peer("b").role = Role::Primary;
-    cluster.peer("b").state = State::Run;
-    cluster.wait(ms(1_500));
-    cluster.take();
-    cluster.order(Order::Released);
-    let complaints = |cluster: &Cluster, node: &str| {
-        vec_of(cluster.said(node), |(_, said)| said)
-            .into_iter()
-            .filter(|said| matches!(said, Said::Complaint { .. }))
-            .collect::<Vec<_>>()
-    };
-    assert_eq!(complaints(&cluster, "c"), [Said::Complaint { released: true }]);
-    assert!(complaints(&cluster, "b").is_empty(), "a primary hears no complaints");
-    cluster.take();
-    cluster.wait(s(3));
-    assert!(complaints(&cluster, "c").is_empty());
-    cluster.peer("b").is_mute = true;
-    cluster.wait(ms(2_200));
-    assert_eq!(complaints(&cluster, "c"), [Said::Complaint { released: false }, Said::Complaint { released: false }]);
-}
-
-/// How often the watchdog has complained since what was done was taken last.
-fn complained(cluster: &Cluster) -> usize {
-    cluster.told().iter().filter(|event| matches!(event, Event::Complaining { .. })).count()
-}
-
-#[test]
-fn what_the_main_daemon_hears_of_a_primary_ends_the_silence_of_a_watchdog() {
-    let mut cluster = Cluster::new(Role::Watchdog, &["c"], "", "");
-    cluster.wait(ms(1_490));
-    cluster.order(Order::PrimaryRuns);
-    // Until the main daemon says otherwise.
-    cluster.wait(s(20));
-    assert_eq!((complained(&cluster), cluster.bench.state()), (0, State::Run));
-    // Then silence. The fourth complaint is enough, and comes as early as it may.
-    let mut passed = ms(1_400);
-    let silent = Order::PrimarySilent { since: cluster.bench.now };
-    cluster.wait(passed);
-    cluster.order(silent.clone());
-    for (at, count) in [(1_500, 1), (2_500, 2), (3_500, 3), (4_063, 4), (5_063, 5)] {
-        cluster.wait(ms(at - 2) - passed);
-        assert_eq!(complained(&cluster), count - 1, "before {at} ms");
-        cluster.wait(ms(4));
-        assert_eq!(complained(&cluster), count, "after {at} ms");
-        passed = ms(at + 2);
-        // What is said again begins no new count.
-        cluster.order(silent.clone());
+fn a_watchdog_complains_to_the_secondaries_and_to_its_script_as_it_is_told() {
+    // An order that has waited while the worker was frozen tells of a silence that may be over.
+    for (released, late, is_said) in [(true, s(9), true), (false, ms(500), true), (false, ms(501), false)] {
+        let mut cluster = Cluster::new(Role::Watchdog, &["b", "c"], "", "");
+        cluster.peer("b").role = Role::Primary;
+        cluster.peer("b").state = State::Run;
+        cluster.wait(ms(1_500));
+        assert_eq!(cluster.bench.state(), State::Run, "by an answer");
+        cluster.take();
+        cluster.order(Order::Complain { at: cluster.bench.now - late, released });
+        let hears = |node| cluster.said(node).iter().any(|(_, said)| *said == Said::Complaint { released });
+        assert_eq!((hears("c"), hears("b")), (is_said, false), "a primary hears no complaints");
+        let is_hook = |action: &Action| matches!(action, Action::RunHook(call) if call.hook == Hook::Complain);
+        assert_eq!(cluster.log.iter().any(|(_, action)| is_hook(action)), is_said);
     }
 }
 
 #[test]
-fn a_watchdog_that_is_told_late_of_silence_begins_anew_instead_of_complaining() {
+fn a_watchdog_says_that_the_resource_runs_until_it_complains() {
     let mut cluster = Cluster::new(Role::Watchdog, &["c"], "", "");
     cluster.order(Order::PrimaryRuns);
-    let since = cluster.bench.now;
-    cluster.wait(ms(2_100));
-    cluster.order(Order::PrimarySilent { since });
-    cluster.wait(ms(1_490));
-    assert_eq!(complained(&cluster), 0);
-    cluster.wait(ms(20));
-    assert_eq!(complained(&cluster), 1);
-}
-
-#[test]
-fn what_waits_for_its_turn_on_some_node_is_not_complained_of_for_as_long_as_a_complaint_counts() {
-    let mut cluster = Cluster::new(Role::Watchdog, &["b", "c"], "complaint_interval 20", "");
-    cluster.peer("b").waits_for_turn = true;
     cluster.wait(s(20));
-    assert_eq!(complained(&cluster), 0);
-    cluster.wait(s(4));
-    assert!(complained(&cluster) >= 3, "{}", complained(&cluster));
-    // A new wait, of a resource that is started at last.
-    cluster.peer("b").waits_for_turn = false;
-    cluster.wait(s(4));
-    cluster.peer("b").waits_for_turn = true;
-    cluster.wait(s(1));
-    cluster.take();
-    cluster.wait(s(10));
-    cluster.peer("b").waits_for_turn = false;
-    cluster.wait(s(1));
-    assert_eq!(complained(&cluster), 0);
-    cluster.wait(s(4));
-    assert!(complained(&cluster) >= 3, "nobody minds it any more");
+    assert_eq!(cluster.bench.state(), State::Run);
+    cluster.order(Order::Complain { at: cluster.bench.now, released: false });
+    assert_eq!(cluster.bench.state(), State::Unknown);
 }
 
 #[test]
@@ -699,7 +639,7 @@ fn a_watchdog_sleeps_while_a_primary_is_heard() {
         cluster.wait(ms(100));
     }
     assert!(longest > ms(2_900), "{longest:?}");
-    cluster.order(Order::PrimarySilent { since: cluster.bench.now });
+    cluster.order(Order::Complain { at: cluster.bench.now, released: false });
     assert!(wakes(&cluster).unwrap() <= s(1));
 }
 
@@ -771,8 +711,8 @@ fn some_input(number: usize, link: LinkId, cluster: &Cluster) -> Option<Input> {
         Order::StandDown,
         Order::ServedBy(None),
         Order::PrimaryRuns,
-        Order::PrimarySilent { since: Instant::from_nanos(1) },
-        Order::Released,
+        Order::Complain { at: Instant::from_nanos(u64::MAX), released: false },
+        Order::Complain { at: Instant::from_nanos(1), released: true },
         Order::HandOver(None),
         Order::HandOver(Some("a".to_string())),
         Order::Force,

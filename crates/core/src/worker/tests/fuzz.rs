@@ -231,7 +231,9 @@ impl Fuzz {
                 }
                 Action::Disconnect(link) => assert!(self.links.contains(link) || self.served.contains(link)),
                 Action::Tell(ToDaemon::PrimaryGone(link)) => assert!(self.served.contains(link)),
-                Action::Original(OriginalAction::Complain(_)) => assert_eq!(self.role, Role::Watchdog),
+                Action::Original(OriginalAction::Complain(_)) | Action::Tell(ToDaemon::Complained) => {
+                    assert_eq!(self.role, Role::Watchdog)
+                }
                 Action::Exit(_) => {
                     assert_eq!(at + 1, actions.len(), "the end comes last");
                     self.ended = true;

@@ -28,8 +28,9 @@ fn complaints(bench: &mut Bench) -> Vec<(core::time::Duration, Address)> {
     bench.actions.drain(..).filter_map(complaint).collect()
 }
 
-fn count(bench: &Bench) -> u32 {
-    bench.report.as_ref().unwrap().complaints
+/// Complaints that the main daemon was told of since the last look.
+fn count(bench: &Bench) -> usize {
+    bench.actions.iter().filter(|(_, action)| *action == Action::Tell(ToDaemon::Complained)).count()
 }
 
 #[test]
@@ -57,7 +58,7 @@ fn while_a_primary_runs_it_nobody_hears_a_complaint() {
         bench.polled(C, STANDS_BY);
         bench.wait(s(1));
     }
-    assert_eq!((complaints(&mut bench), count(&bench), bench.state()), (Vec::new(), 0, State::Run));
+    assert_eq!((count(&bench), complaints(&mut bench), bench.state()), (0, Vec::new(), State::Run));
 }
 
 #[test]
@@ -150,8 +151,8 @@ fn a_watchdog_that_wakes_late_begins_anew_instead_of_complaining() {
     bench.polled(C, STANDS_BY);
     bench.freeze(s(5));
     bench.give(crate::worker::Input::Timer);
-    assert!(bench.told().contains(&Event::WokeLate { by: s(4) }));
     assert_eq!(count(&bench), 0);
+    assert!(bench.told().contains(&Event::WokeLate { by: s(4) }));
     assert_eq!(bench.worker.next_deadline(), Some(bench.now + s(1)));
 }
 
@@ -177,14 +178,14 @@ fn a_timer_that_is_a_little_late_is_no_reason_for_doubt() {
 }
 
 #[test]
-fn only_complaints_within_the_interval_are_reported() {
-    let mut bench = Bench::with_script(Role::Watchdog, "complaint_interval 5");
+fn the_main_daemon_is_told_of_each_complaint() {
+    let mut bench = watchdog();
     for _ in 0..20 {
         bench.polled(B, SILENT);
         bench.polled(C, STANDS_BY);
         bench.wait(s(1));
     }
-    assert!((5..=6).contains(&count(&bench)), "{}", count(&bench));
+    assert_eq!(count(&bench), 20);
 }
 
 #[test]
