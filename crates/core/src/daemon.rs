@@ -18,7 +18,7 @@ use crate::types::Role;
 use crate::ways::{self, Reporter, Ways};
 use crate::wire::nv::List;
 use crate::wire::reply::ReloadReply;
-use crate::wire::session::{Answer, Refusal};
+use crate::wire::session::Answer;
 use crate::worker::to_daemon::ToDaemon;
 
 pub(crate) mod action;
@@ -32,6 +32,7 @@ mod keeper;
 mod known;
 mod nodes;
 mod operators;
+mod originals;
 pub(crate) mod pace;
 mod reloads;
 mod requests;
@@ -577,11 +578,6 @@ impl Pass<'_> {
     fn refuse_hello(&mut self, conn: ConnId, caller: &impl ToString, about: &str, why: String) {
         self.refused(caller, alloc::format!("{about}{why}"));
         self.reply(conn, Answer::Refused { errmsg: why, priority: None }.encode());
-    }
-
-    fn refuse_handshake(&mut self, conn: ConnId, caller: Caller, resource: &str, refusal: Refusal) {
-        self.refused(&caller, alloc::format!("handshake for {resource}: {refusal}"));
-        self.reply(conn, Answer::from(refusal).encode());
     }
 
     fn reply(&mut self, conn: ConnId, message: List) {

@@ -1,6 +1,7 @@
 //! The main daemon's side of one resource: its role, the life of its worker, the handshakes of primaries, and the decision to take over: with the
 //! lease in `notice.rs`, among originals by the complaints (`Supervisor::on_complaint`).
 
+use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
@@ -12,20 +13,20 @@ use crate::daemon::ids::{ConnId, WorkerId};
 use crate::event::{Event, RoleReason, StaysSecondary, WorkerFault};
 use crate::failures::Failure;
 use crate::lease::{FOR_EVER, Grant};
+use crate::originals::primaries::Originals;
 use crate::time::{Duration, Instant, Told};
 use crate::types::{Role, State};
-use crate::wire::session::Refusal;
 use crate::worker::order::Order;
 use crate::worker::report::{Farewell, LeaseReport, Report};
 use crate::worker::to_daemon::ToDaemon;
 
 pub(crate) mod context;
 mod fencing;
-mod handshake;
 mod latest;
 mod missed;
 mod notice;
 mod nowhere;
+mod originals;
 mod others;
 mod parts;
 mod pausing;
@@ -42,8 +43,8 @@ mod turn;
 mod watchdog;
 mod yielding;
 
+pub use crate::originals::primaries::MAX_HALF_OPEN;
 pub(crate) use context::{Common, Context};
-use handshake::{Handshake, Handshakes};
 use latest::{Latest, Rests};
 use missed::Missed;
 use notice::Notice;
@@ -61,16 +62,10 @@ pub const MIN_REPLACE: Duration = Duration::from_millis(500);
 pub const RESTART_PAUSE: Duration = Duration::from_secs(1);
 /// With the lease, the pause is this part of a heartbeat at most: what runs must be stopped before the lease of the worker that died is over.
 pub const RESTARTS_PER_HEARTBEAT: u32 = 4;
-/// Handshakes of one remote for one resource that may be half done: it needs one, and may have left some behind. Counted for each remote by
-/// itself, so that none can keep another out.
-pub const MAX_HALF_OPEN: usize = 8;
 /// A worker speaks at every heartbeat or second one, as long as it is awake. After so many without a word it is doubted,
 pub const SILENT_HEARTBEATS: u32 = 3;
 /// but not before this time: short heartbeats do not make machines faster.
 pub const MIN_SILENCE: Duration = Duration::from_secs(2);
-/// A primary's worker is told of polls at most so often within a heartbeat: it counts silence in heartbeats, and whoever polls all the time
-/// shall not keep it busy.
-pub const POLLS_TOLD_PER_HEARTBEAT: u32 = 4;
 /// At the end of the daemon, workers that are started to stop what a killed worker has left: after so many, somebody must look.
 pub const MAX_LAST_WORKERS: u32 = 3;
 
@@ -110,8 +105,8 @@ pub enum WorkerExit {
 #[derive(Debug)]
 pub struct Supervisor {
     settings: Resource,
-    /// Originals are among the nodes: there is no lease.
-    legacy: bool,
+    /// Originals are among the nodes: there is no lease. That is decided where the resource is made.
+    originals: Option<Box<Originals>>,
     leaving: bool,
     /// It leaves because the daemon is being stopped.
     comes_back: bool,
@@ -169,7 +164,6 @@ pub struct Supervisor {
     told_of_release: Option<Instant>,
     yielded: Yielded,
     complaints: Complaints,
-    handshakes: Handshakes,
 
     switchover: Option<Switchover>,
     /// It was handed over from here, and nobody has been heard to run it since: the way back is a part of that, whatever `auto_takeover` says.
@@ -206,7 +200,7 @@ impl Supervisor {
         Self {
             peers: Peers::new(settings.own_name(me)),
             settings,
-            legacy,
+            originals: legacy.then(Box::default),
             leaving: false,
             comes_back: false,
             role: Role::Init,
@@ -238,7 +232,6 @@ impl Supervisor {
             told_of_release: None,
             yielded: Yielded::default(),
             complaints: Complaints::default(),
-            handshakes: Handshakes::default(),
             switchover: None,
             gave_away: false,
             wanted_by: None,
@@ -291,6 +284,11 @@ impl Supervisor {
             Process::Running(id) | Process::Ending { id, .. } => Some(id),
             Process::None | Process::Pausing(_) => None,
         }
+    }
+
+    /// The worker that runs and has not been told to end.
+    const fn running(&self) -> Option<WorkerId> {
+        if let Process::Running(id) = self.worker { Some(id) } else { None }
     }
 
     /// What is under way with the worker, when it is not simply running; in words.
@@ -356,18 +354,6 @@ impl Supervisor {
         self.failures(now).flat_map(Failure::troubles).map(String::as_str)
     }
 
-    /// Somebody on the network asks for the state: the primary is not isolated.
-    pub(crate) fn on_polled(&mut self, cx: &mut Context<'_>) {
-        let pause = self.settings.heartbeat_interval / POLLS_TOLD_PER_HEARTBEAT;
-        if self.latest.told_poll.is_some_and(|at| cx.now.since(at) < pause) {
-            return;
-        }
-        if let (Role::Primary, Process::Running(id)) = (self.role, &self.worker) {
-            self.latest.told_poll = Some(cx.now);
-            cx.out.push(Action::Order { id: *id, order: Order::Polled });
-        }
-    }
-
     /// The worker has said something that concerns this resource alone. Whether it may rest is for the keeper to say.
     pub(crate) fn hear_worker(&mut self, cx: &mut Context<'_>, id: WorkerId, said: ToDaemon) {
         match said {
@@ -376,7 +362,7 @@ impl Supervisor {
             ToDaemon::Release(release) => self.on_release_here(cx, &release),
             ToDaemon::Won(grant) => self.on_won(cx, id, grant),
             ToDaemon::PauseHeard(pause) => self.on_pause_heard(cx, pause),
-            ToDaemon::PrimaryGone(link) => self.on_primary_gone(cx.now, link),
+            ToDaemon::PrimaryGone(link) => self.on_primary_gone(cx.now, Some(link)),
             ToDaemon::Complained => self.count_complaint(cx),
             ToDaemon::Alive => self.on_alive(cx),
             ToDaemon::HandOverRefused(_) | ToDaemon::MayRest(_) | ToDaemon::Woke => {}
@@ -432,12 +418,12 @@ impl Supervisor {
         let primary = self.primary.and_then(|conn| self.peers.silent_at(&self.settings, conn));
         let peers = self.peers.next_deadline(&self.settings);
         let switchover = self.switchover.as_ref().map(Switchover::deadline);
-        let silence = self.complains_at();
-        let pause = [self.peers.pause().ends(), self.notes.too_long_at, self.turn.deadline(), self.fence_deadline()];
-        let pause = pause.into_iter().chain([self.notice.look_at, self.missed.deadline(), self.nowhere.deadline()]);
-        let others =
-            [worker, stuck, self.replace_at(), primary, peers, switchover, silence].into_iter().chain(pause).flatten();
-        self.handshakes.half_open.iter().map(|half| half.until).chain(others).min()
+        let handshake = self.originals.as_deref().and_then(Originals::deadline);
+        let of_worker = [worker, stuck, self.replace_at()];
+        let of_others = [primary, peers, handshake, self.notice.look_at, self.complains_at(), self.fence_deadline()];
+        let of_steps = [switchover, self.peers.pause().ends(), self.turn.deadline()];
+        let to_tell = [self.notes.too_long_at, self.missed.deadline(), self.nowhere.deadline()];
+        of_worker.into_iter().chain(of_others).chain(of_steps).chain(to_tell).flatten().min()
     }
 
     pub(crate) fn on_timer(&mut self, cx: &mut Context<'_>) {
@@ -465,13 +451,7 @@ impl Supervisor {
         self.mind_turn(cx.now);
         self.tell_missed(cx);
         self.mind_nowhere(cx);
-        let now = cx.now;
-        for half in self.handshakes.half_open.extract_if(.., |half| now >= half.until) {
-            match half.stage {
-                Handshake::Token(_) => cx.out.push(Action::Close(half.conn)),
-                Handshake::Waits { .. } => cx.refuse(half.conn, Refusal::Busy),
-            }
-        }
+        self.originals.iter_mut().for_each(|originals| originals.on_timer(cx));
     }
 
     /// No change of role is under way.
@@ -485,16 +465,7 @@ impl Supervisor {
 
     /// Tells the worker something, unless it is being started or ended.
     fn order(&self, cx: &mut Context<'_>, order: Order) {
-        if let Process::Running(id) = self.worker {
-            cx.out.push(Action::Order { id, order });
-        }
-    }
-}
-
-impl Supervisor {
-    /// Whether this resource runs without the lease.
-    pub(crate) const fn is_legacy(&self) -> bool {
-        self.legacy
+        cx.out.extend(self.running().map(|id| Action::Order { id, order }));
     }
 
     /// Whether the worker holds the lease, by votes or by the word of an operator.

@@ -16,6 +16,7 @@ use crate::hardware_watchdog::{self, Guarded};
 use crate::hooks::Hook;
 use crate::lateness::Lateness;
 use crate::originals::polls::Polls;
+use crate::originals::served::turn_away;
 use crate::pause::Flag;
 use crate::rate_limit::RateLimit;
 use crate::rest::Duties;
@@ -32,7 +33,6 @@ pub(crate) mod input;
 mod members;
 mod obedience;
 pub(crate) mod order;
-mod originals;
 mod primary;
 pub(crate) mod report;
 mod resting;
@@ -218,7 +218,13 @@ impl Worker {
                 (None, Duty::Primary(primary)) => primary.on_link(now, &mut self.base, link, event),
                 (None, _) => {}
             },
-            Input::Original(said) => self.hear_original(now, said),
+            Input::Original(said) => match (said, &mut self.duty) {
+                (OriginalInput::Polled { link, answer }, Duty::Polls(polls)) => {
+                    polls.on_answer(now, &mut self.base, link, answer);
+                }
+                (said, Duty::Secondary(secondary)) => secondary.hear_original(now, &mut self.base, said),
+                (said, _) => turn_away(&mut self.base, &said),
+            },
         }
         self.await_daemon(now);
         self.tick(now);

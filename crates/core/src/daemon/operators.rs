@@ -82,7 +82,7 @@ impl Daemon {
         let command = alloc::format!("role {role}{}", if force { " --force" } else { "" });
         pass.commanded(Some(&settings.name), &command, &proof.caller);
         let reason = RoleReason::Operator(who.to_string());
-        if force && role == Role::Primary && self.peers == PeerProtocol::Lease {
+        if force && role == Role::Primary {
             self.on(pass, at, |supervisor, cx| supervisor.force(cx, reason));
         } else {
             self.on(pass, at, |supervisor, cx| supervisor.give_role(cx, role, reason));

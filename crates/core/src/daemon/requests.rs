@@ -1,4 +1,4 @@
-//! Requests with one answer: those of operators, and those of protocol 0.
+//! Requests with one answer: each goes to whom it concerns. Only operators on this node may make them, unless originals are among the nodes.
 
 use alloc::string::ToString;
 
@@ -6,17 +6,12 @@ use super::action::Action;
 use super::caller::{Caller, Proof};
 use super::ids::ConnId;
 use super::{Daemon, Pass, PeerProtocol};
-use crate::config::Address;
 use crate::pause::{Paused, operator};
 use crate::types::ErrorCode;
 use crate::wire::nv::List;
 use crate::wire::reply::{AboutReply, ExplainReply, RoleReply};
 use crate::wire::request::Request;
-use crate::wire::session::{Answer, Refusal};
 use crate::wire::signature::Signature;
-
-/// Why protocol 0 is refused. In the words of the administrator of a cluster that is being upgraded.
-const NO_LEGACY: &str = "it speaks protocol 0 of hastmon 0.3, which cannot forbid two primaries; to let it: hastmon --legacy-peers (see hastmon(8), UPGRADE)";
 
 impl Daemon {
     pub(super) fn on_message(
@@ -41,29 +36,24 @@ impl Daemon {
             }
         };
         if self.peers == PeerProtocol::Lease && !caller.is_local() {
-            return self.refuse_legacy(pass, conn, &caller, &request);
+            return pass.refuse_legacy(conn, &caller, &request);
         }
         match request {
             Request::SetRole { role, resources, force } => {
                 self.on_set_role(pass, conn, &proof, (role, force), &resources);
             }
             Request::Status { resources } => self.on_status(pass, conn, &proof, &resources),
-            Request::Complaint { resource } => {
-                pass.close(conn);
-                self.on_complaint(pass, &proof, &resource);
+            Request::Complaint { resource } => self.on_complaint(pass, conn, &proof, &resource),
+            Request::Handshake { resource, priority } => {
+                self.shake_hands(pass, (conn, random), &proof, &resource, |supervisor, cx, call| {
+                    supervisor.on_handshake(cx, call, priority)
+                });
             }
-            Request::Handshake { resource, priority } => match self.may_shake_hands(&proof, &resource) {
-                Ok((at, remote)) => self.on(pass, at, |supervisor, cx| {
-                    supervisor.on_handshake(cx, conn, remote, priority, random);
-                }),
-                Err(refusal) => pass.refuse_handshake(conn, caller, &resource, refusal),
-            },
-            Request::HandshakeToken { resource, token, resuid } => match self.may_shake_hands(&proof, &resource) {
-                Ok((at, remote)) => self.on(pass, at, |supervisor, cx| {
-                    supervisor.on_token(cx, conn, &remote, &token, resuid);
-                }),
-                Err(refusal) => pass.refuse_handshake(conn, caller, &resource, refusal),
-            },
+            Request::HandshakeToken { resource, token, resuid } => {
+                self.shake_hands(pass, (conn, token), &proof, &resource, |supervisor, cx, call| {
+                    supervisor.on_token(cx, &call, resuid)
+                });
+            }
             request @ (Request::Reload
             | Request::About
             | Request::Leave
@@ -125,43 +115,5 @@ impl Daemon {
                 pass.reply(conn, RoleReply::Failed(ErrorCode::NotImplemented.to_wire()).encode());
             }
         }
-    }
-
-    /// Protocol 0 where the lease rules: what would be answered as if there were no lease is not.
-    fn refuse_legacy(&mut self, pass: &mut Pass<'_>, conn: ConnId, caller: &Caller, request: &Request) {
-        pass.refused(caller, NO_LEGACY.to_string());
-        match request {
-            Request::Handshake { .. } | Request::HandshakeToken { .. } => {
-                pass.reply(conn, Answer::Refused { errmsg: NO_LEGACY.to_string(), priority: None }.encode());
-            }
-            Request::Complaint { .. } => pass.close(conn),
-            _ => pass.reply(conn, RoleReply::Failed(ErrorCode::NotImplemented.to_wire()).encode()),
-        }
-    }
-
-    fn on_complaint(&mut self, pass: &mut Pass<'_>, proof: &Proof, name: &str) {
-        let Caller::Network { peer, .. } = proof.caller else { return };
-        let verdict = match self.find(name) {
-            None => Err(Refusal::NotConfigured),
-            Some((_, supervisor)) if !self.is_friend(peer.ip(), supervisor) => Err(Refusal::NoAccess),
-            Some((at, supervisor)) => proof.verify(supervisor.settings().key.as_ref()).map(|()| at),
-        };
-        match verdict {
-            Ok(at) => {
-                self.on(pass, at, |supervisor, cx| supervisor.on_complaint(cx, peer.ip().to_canonical().to_string()))
-            }
-            Err(why) => pass.refused(&proof.caller, alloc::format!("complaint about {name}: {why}")),
-        }
-    }
-
-    /// Only a `remote` of the resource may be its primary.
-    fn may_shake_hands(&self, proof: &Proof, name: &str) -> Result<(usize, Address), Refusal> {
-        let (at, supervisor) = self.find(name).ok_or(Refusal::NotConfigured)?;
-        let Caller::Network { peer, .. } = proof.caller else { return Err(Refusal::NoAccess) };
-        let settings = supervisor.settings();
-        let remote = settings.remotes.iter().find(|remote| self.stands_for(remote, peer.ip()));
-        let remote = remote.cloned().ok_or(Refusal::NoAccess)?;
-        proof.verify(settings.key.as_ref())?;
-        Ok((at, remote))
     }
 }

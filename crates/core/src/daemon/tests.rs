@@ -5,12 +5,17 @@ use crate::config::Algorithm;
 use crate::supervisor::WorkerExit;
 use crate::testing::{B, C, DaemonBench, RESOURCE, WATCHDOG, config, config_of, ms, s};
 use crate::types::{ErrorCode, Role, State};
+use crate::wire::nv::List;
+use crate::wire::reply::ReloadReply;
 use crate::wire::reply::{Entry, Reply, RoleReply, StatusReply, SwitchoverReply, WorkerStatus};
 use crate::wire::request::{Request, Via};
+use crate::wire::session::{Answer, Refusal};
 use crate::wire::signature::Signature;
 use crate::worker::{Farewell, Order, RemoteReport, Report};
 use alloc::boxed::Box;
+use alloc::string::ToString;
 use alloc::{format, vec};
+use core::net::IpAddr;
 
 const STRANGER: &str = "10.9.9.9";
 const KEYED: &str = "| key { algorithm SHA256 secret \"a long secret of a test\" }";

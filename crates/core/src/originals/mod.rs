@@ -1,13 +1,13 @@
-//! Nodes of hastmon 0.3 (`--legacy-peers`; the code calls them originals), as a worker speaks with them: by protocol 0, without the lease.
+//! Nodes of hastmon 0.3 (`--legacy-peers`; the code calls them originals), spoken with by protocol 0, without the lease. `primaries.rs` is the part of the
+//! main daemon; in the worker each role has a part that takes the place of [`Members`](crate::worker). Nothing of the lease comes in.
 //!
-//! Each role has a part here that takes the place of [`Members`](crate::worker). It decides whom to call and when somebody is silent; what follows
-//! for the resource is decided by the role. What the main daemon answers them stands in `supervisor/handshake.rs`, and what follows from their
-//! complaints in `supervisor/takeover.rs`. Nothing of the lease comes in. Whoever drops protocol 0 one day removes this folder, and then whatever
-//! asks `is_legacy` or for `originals`.
+//! To drop protocol 0, remove this folder and its two doors, `daemon/originals.rs` and `supervisor/originals.rs`. The compiler then names what is
+//! left: each question `is_legacy`, whose answer is no from then on.
 
 pub(crate) mod action;
 pub(crate) mod input;
 pub(crate) mod polls;
+pub(crate) mod primaries;
 pub(crate) mod secondaries;
 pub(crate) mod served;
 

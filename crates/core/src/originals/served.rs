@@ -8,6 +8,7 @@ use crate::config::Resource;
 use crate::event::Event;
 use crate::hooks::Hook;
 use crate::originals::action::OriginalAction;
+use crate::originals::input::OriginalInput;
 use crate::time::{Duration, Instant};
 use crate::types::State;
 use crate::worker::action::Action;
@@ -19,6 +20,13 @@ use crate::worker::to_daemon::ToDaemon;
 /// Two heartbeats without a word from the primary, and the connection counts as lost (as in hastmon 0.3).
 fn silence_limit(base: &Base) -> Duration {
     base.heartbeat() * 2
+}
+
+/// News that are not for this worker. A primary that it does not serve is not kept waiting.
+pub(crate) fn turn_away(base: &mut Base, said: &OriginalInput) {
+    if let OriginalInput::PrimaryConnected { link, .. } = said {
+        base.act(Action::Disconnect(*link));
+    }
 }
 
 /// One at most.
@@ -44,24 +52,26 @@ impl Served {
         Self::lost(now, base, silent, format!("no heartbeat for {limit:?}"));
     }
 
-    pub(crate) fn on_connected(&mut self, now: Instant, base: &mut Base, link: LinkId, from: String) {
-        Self::lost(now, base, self.0.take(), "a newer connection takes its place".to_string());
-        base.event(Event::Connected { remote: from.clone() });
-        self.0 = Some(Primary { link, from, last_heard: now });
-        base.call(now, Hook::Connect, "a primary has connected");
-    }
-
-    /// It asks for the state here.
-    pub(crate) fn on_heartbeat(&mut self, now: Instant, base: &mut Base, link: LinkId, seq: u64, state: State) {
-        if let Some(primary) = self.0.as_mut().filter(|primary| primary.link == link) {
-            primary.last_heard = now;
-            base.act(Action::Original(OriginalAction::AnswerHeartbeat { link, seq, state }));
+    /// News of a primary. `state`: what it is told of the resource here when it asks.
+    pub(crate) fn hear(&mut self, now: Instant, base: &mut Base, said: OriginalInput, state: State) {
+        match said {
+            OriginalInput::PrimaryConnected { link, from } if base.ending.is_none() => {
+                Self::lost(now, base, self.0.take(), "a newer connection takes its place".to_string());
+                base.event(Event::Connected { remote: from.clone() });
+                self.0 = Some(Primary { link, from, last_heard: now });
+                base.call(now, Hook::Connect, "a primary has connected");
+            }
+            OriginalInput::Heartbeat { link, seq } => {
+                if let Some(primary) = self.0.as_mut().filter(|primary| primary.link == link) {
+                    primary.last_heard = now;
+                    base.act(Action::Original(OriginalAction::AnswerHeartbeat { link, seq, state }));
+                }
+            }
+            OriginalInput::PrimaryLost { link, why } => {
+                Self::lost(now, base, self.0.take_if(|primary| primary.link == link), why);
+            }
+            OriginalInput::PrimaryConnected { .. } | OriginalInput::Polled { .. } => turn_away(base, &said),
         }
-    }
-
-    pub(crate) fn on_lost(&mut self, now: Instant, base: &mut Base, link: LinkId, why: String) {
-        let gone = self.0.take_if(|primary| primary.link == link);
-        Self::lost(now, base, gone, why);
     }
 
     /// New settings. A connection from who is still a remote is kept, and its silence counts from now.

@@ -59,7 +59,7 @@ impl Context<'_> {
         self.common.next_id
     }
 
-    pub(super) fn refuse(&mut self, conn: ConnId, refusal: Refusal) {
+    pub(crate) fn refuse(&mut self, conn: ConnId, refusal: Refusal) {
         self.out.push(Action::Reply { conn, message: Answer::from(refusal).encode(), keep: false });
     }
 }

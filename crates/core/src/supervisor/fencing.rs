@@ -15,12 +15,12 @@ use crate::worker::order::Order;
 
 impl Supervisor {
     pub(super) fn fence_deadline(&self) -> Option<Instant> {
-        self.peers.fence.deadline(&self.settings).filter(|_| !self.legacy && self.peers.voter().is_some())
+        self.peers.fence.deadline(&self.settings).filter(|_| !self.is_legacy() && self.peers.voter().is_some())
     }
 
     /// This node takes over as soon as it can, or has.
     fn may_fence(&self, now: Instant) -> bool {
-        let is_free = !self.legacy && !self.leaving && !self.is_paused() && self.settings.fence.is_some();
+        let is_free = !self.leaving && !self.is_paused() && self.settings.fence.is_some();
         // Of two nodes the other one may have nobody who speaks to this daemon. While the worker rests it is heard by the keeper.
         let is_deaf = self.latest.rests != Rests::No && is_fenced_pair(&self.settings);
         is_free
@@ -42,7 +42,7 @@ impl Supervisor {
 
     /// Whoever is missed is looked for, and fenced when it is time.
     pub(crate) fn mind_fence(&mut self, cx: &mut Context<'_>) {
-        if self.legacy {
+        if self.is_legacy() {
             return;
         }
         let wants = self.may_fence(cx.now);

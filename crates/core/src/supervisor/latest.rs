@@ -22,8 +22,6 @@ pub(super) struct Latest {
     /// lease.
     pub(super) replace_at: Instant,
     pub(super) told_stuck: bool,
-    /// When it was told of a poll last.
-    pub(super) told_poll: Option<Instant>,
     /// Watchdog: the silence of primaries, and the complaints of it.
     pub(super) watch: Watch,
     pub(super) rests: Rests,

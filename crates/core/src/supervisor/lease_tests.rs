@@ -3,11 +3,18 @@
 use super::process::{LONGEST_START, end_budget};
 use super::*;
 use crate::event::GiveUp;
+use crate::lease::Grant;
 use crate::lease::{Ask, GivenBack, Kind, Release, Terms};
 use crate::testing::lease::lease_config;
 use crate::testing::{DaemonBench, RESOURCE, ms, s};
+use crate::time::Duration;
+use crate::types::State;
 use crate::wire::peer::Said;
+use crate::worker::Farewell;
 use crate::worker::LeaseReport;
+use crate::worker::ToDaemon;
+use alloc::string::ToString;
+use alloc::vec::Vec;
 
 const TERMS: Terms = Terms { lease: Duration::from_secs(3), stop: Duration::from_secs(1) };
 

@@ -4,7 +4,7 @@
 
 use alloc::string::String;
 
-use super::{Context, Process, Supervisor};
+use super::{Context, Supervisor};
 use crate::event::{Event, RoleReason, StaysSecondary};
 use crate::fence::is_fenced_pair;
 use crate::time::{Duration, Instant};
@@ -88,12 +88,12 @@ impl Notice {
 impl Supervisor {
     /// Whether it takes over by itself.
     pub(super) const fn notices(&self) -> bool {
-        matches!(self.role, Role::Secondary) && !self.legacy && self.takes_over()
+        matches!(self.role, Role::Secondary) && !self.is_legacy() && self.takes_over()
     }
 
-    /// Whether that needs no operator.
+    /// Whether a takeover needs no operator. Originals know no `auto_takeover`.
     pub(super) const fn takes_over(&self) -> bool {
-        self.settings.auto_takeover || self.gave_away
+        self.settings.auto_takeover || self.gave_away || self.is_legacy()
     }
 
     /// When the silence will have been too long.
@@ -105,7 +105,7 @@ impl Supervisor {
     pub(super) fn mind_silence(&mut self, cx: &mut Context<'_>) {
         self.notice.look_at = None;
         // Orders are for a worker that has begun.
-        if !self.notices() || !self.latest.is_started || !matches!(self.worker, Process::Running(_)) {
+        if !self.notices() || !self.latest.is_started || self.running().is_none() {
             return;
         }
         match self.why_stay_secondary(cx.now) {
@@ -203,7 +203,7 @@ impl Supervisor {
     pub(super) fn on_freed(&mut self, cx: &mut Context<'_>, why: Freed, is_asked: bool) {
         self.notice.free(cx.now, self.settings.heartbeat_interval, why);
         let waits = self.role == Role::Primary && !self.holds_lease(cx.now);
-        let takes_over = self.role == Role::Secondary && (is_asked || self.legacy || self.notices());
+        let takes_over = self.role == Role::Secondary && (is_asked || self.takes_over());
         if waits || (takes_over && self.why_stay_secondary(cx.now).is_none()) {
             if is_asked {
                 self.take_over_now(cx);

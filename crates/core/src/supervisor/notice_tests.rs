@@ -7,11 +7,16 @@ use crate::fitness::Unfit;
 use crate::lease::Kind;
 use crate::lease::Release;
 use crate::testing::{DaemonBench, RESOURCE, ms, s};
+use crate::time::Duration;
 use crate::timing;
+use crate::types::State;
 use crate::wire::peer::Hello;
 use crate::wire::peer::Said;
 use crate::wire::request::Request;
+use crate::worker::Farewell;
 use crate::worker::LeaseReport;
+use alloc::string::ToString;
+use alloc::vec::Vec;
 
 fn lease(bench: &DaemonBench) -> LeaseReport {
     let holds = bench.role() == Role::Primary;

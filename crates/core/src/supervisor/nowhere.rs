@@ -38,7 +38,7 @@ impl Supervisor {
 
     /// Somebody runs it, or is at it, or it is to run nowhere.
     fn is_minded(&self, now: Instant) -> bool {
-        if self.legacy || self.leaving || self.is_paused() {
+        if self.is_legacy() || self.leaving || self.is_paused() {
             return true;
         }
         let state = self.report().map(|report| report.state);

@@ -50,7 +50,7 @@ impl Supervisor {
 
     /// Whether it can keep what it promises with its vote.
     pub fn gives_votes(&self) -> bool {
-        self.legacy || self.peers.no_votes().is_none()
+        self.is_legacy() || self.peers.no_votes().is_none()
     }
 
     /// The nodes that have connected, and the vote of this node.
@@ -67,7 +67,7 @@ impl Supervisor {
     pub fn epoch(&self) -> Option<u64> {
         let held = self.lease_report().and_then(|lease| lease.epoch);
         let known = self.peers.voter().map(Voter::highest).filter(|epoch| *epoch > 0);
-        held.or(known).filter(|_| !self.legacy)
+        held.or(known).filter(|_| !self.is_legacy())
     }
 
     /// The nodes whose votes count here, as soon as the record of the vote has been looked for. Those of the configuration may come into force later.
@@ -122,7 +122,7 @@ impl Supervisor {
 
     /// A node that has connected says something.
     pub(crate) fn on_said(&mut self, cx: &mut Context<'_>, conn: ConnId, said: Said) {
-        if self.legacy
+        if self.is_legacy()
             && self.role == Role::Primary
             && let Said::Beat { seq, ask: Some(ask), .. } = &said
         {
@@ -175,9 +175,7 @@ impl Supervisor {
             News::Outranked { node, priority } => self.yield_to(cx, node, priority),
             News::Nothing => {}
         }
-        if self.legacy {
-            self.on_polled(cx);
-        }
+        self.on_polled(cx);
         self.mind_switchover(cx);
     }
 

@@ -1,9 +1,10 @@
-//! Pauses of one resource: who has begun them, what must be known of them after a restart, and what an operator hears.
+//! Pauses of one resource: who has begun them, what must be known of them after a restart, and what an operator hears. Among originals none is ever
+//! known.
 
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use super::{Context, Process, Supervisor};
+use super::{Context, Supervisor};
 use crate::daemon::action::Action;
 use crate::event::Event;
 use crate::lease::{FOR_EVER, Release};
@@ -57,7 +58,7 @@ impl Supervisor {
 
     /// Another node knows better.
     pub(crate) fn on_pause_heard(&mut self, cx: &mut Context<'_>, pause: Pause) {
-        if !self.legacy && pause.is_newer_than(self.peers.pause().pause()) {
+        if !self.is_legacy() && pause.is_newer_than(self.peers.pause().pause()) {
             self.adopt_pause(cx, pause, false);
         }
     }
@@ -78,7 +79,7 @@ impl Supervisor {
             self.complaints.clear();
         }
         self.record_pause(cx);
-        if let Some(id) = self.worker().filter(|_| !self.legacy) {
+        if let Some(id) = self.worker() {
             cx.out.push(Action::Order { id, order: Order::Pause(pause) });
         }
         if !self.is_paused() && self.runs_before_pause.take().is_some() {
@@ -90,7 +91,7 @@ impl Supervisor {
     /// What must be known after a restart is written when it has changed: the pause, and while it lasts the role, and whether what runs may go on.
     pub(super) fn record_pause(&mut self, cx: &mut Context<'_>) {
         let pause = self.peers.pause().pause();
-        if self.legacy || pause.version == 0 {
+        if pause.version == 0 {
             return;
         }
         let resource = self.settings.name.clone();
@@ -116,7 +117,9 @@ impl Supervisor {
 
     /// The resource was paused and has gone on without a daemon, and has left the configuration meanwhile: it is stopped, as after a reload.
     pub(crate) fn end_forgotten(&mut self, cx: &mut Context<'_>, found: PauseRecord) {
-        self.peers.set_pause(cx.now, &self.settings, Flag::new(cx.now, found.pause));
+        if !self.is_legacy() {
+            self.peers.set_pause(cx.now, &self.settings, Flag::new(cx.now, found.pause));
+        }
         self.leave(cx, "the resource has left the configuration", false);
         self.left_running = found.runs;
         match self.left_running {
@@ -127,7 +130,7 @@ impl Supervisor {
 
     /// The resource has left the configuration: if it comes back, an old pause shall not.
     pub(crate) fn forget_pause(&self, cx: &mut Context<'_>) {
-        if !self.legacy && self.peers.pause().pause().version > 0 {
+        if self.peers.pause().pause().version > 0 {
             let resource = self.settings.name.clone();
             let record = PauseRecord { resource, pause: Pause::default(), role: Role::Init, kept: false, runs: None };
             let id = cx.new_id();
@@ -168,7 +171,7 @@ impl Supervisor {
             let uses = report.lease.as_ref().is_none_or(|lease| lease.epoch.is_some() || lease.is_asking);
             report.state == State::Stopped && !uses
         });
-        let is_settled = self.role == Role::Secondary && matches!(self.worker, Process::Running(_));
+        let is_settled = self.role == Role::Secondary && self.running().is_some();
         if self.is_paused() || !is_idle || !is_settled {
             return;
         }

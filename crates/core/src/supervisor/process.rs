@@ -80,9 +80,7 @@ impl Supervisor {
     }
 
     pub(super) const fn expects_reports(&self) -> bool {
-        matches!(self.worker, Process::Running(_))
-            && !matches!(self.role, Role::Init)
-            && !matches!(self.latest.rests, Rests::Sleeps)
+        self.running().is_some() && !matches!(self.role, Role::Init) && !matches!(self.latest.rests, Rests::Sleeps)
     }
 
     pub(super) fn worker_silence_limit(&self) -> Duration {
@@ -99,12 +97,9 @@ impl Supervisor {
         if self.worker() != Some(id) {
             return;
         }
-        // The worker hung up, not the primary: that one may well go on.
-        if self.handshakes.served.take().is_some() {
-            self.forget_early_complaints(cx.now);
-        }
+        self.on_primary_gone(cx.now, None);
         self.note_what_is_left(&exit);
-        if matches!(self.worker, Process::Running(_)) && !matches!(exit, WorkerExit::NotStarted(_)) {
+        if self.running().is_some() && !matches!(exit, WorkerExit::NotStarted(_)) {
             self.turn.end();
         }
         let last = self.report.take();
@@ -218,7 +213,7 @@ impl Supervisor {
 
     /// A primary's worker that is frozen while the daemon is not: it would outlive its lease. Another one takes its place in time.
     pub(super) fn replace_at(&self) -> Option<Instant> {
-        let holds = !self.legacy
+        let holds = !self.is_legacy()
             && !self.latest.is_killed
             && !is_off(Rule::ReplaceFrozen)
             && match self.worker {
@@ -289,7 +284,7 @@ impl Supervisor {
     /// Among originals a worker needs to know whether there are friends, not who they are: its assignment has to fit into one packet.
     pub(super) fn settings_for_worker(&self) -> Resource {
         let mut settings = Resource { exec: self.program().clone(), ..self.settings.clone() };
-        if self.legacy {
+        if self.is_legacy() {
             settings.friends.truncate(1);
         }
         settings
@@ -351,7 +346,7 @@ impl Supervisor {
         self.note_alive(cx.now);
         let stood_for = self.stood_for.as_deref().filter(|_| role == Role::Primary);
         let off = self.peers.fence.off().or(stood_for);
-        let lease = (!self.legacy).then(|| LeasePart {
+        let lease = (!self.is_legacy()).then(|| LeasePart {
             grant: self.grant.take().filter(|_| role == Role::Primary),
             keep_until: self.lease_until.filter(|_| role == Role::Primary || self.left_running.is_some()),
             promised: None,
@@ -363,8 +358,9 @@ impl Supervisor {
             in_force: self.their_voters.clone(),
             highest: self.highest,
         });
-        let replaces = self.handshakes.lost.clone().filter(|_| role == Role::Primary);
-        let (resource, in_haste) = (self.settings_for_worker(), !self.legacy);
+        let replaces =
+            self.originals.as_ref().filter(|_| role == Role::Primary).and_then(|originals| originals.lost.clone());
+        let (resource, in_haste) = (self.settings_for_worker(), lease.is_some());
         let names = cx.common.names.of(resource.addresses());
         let node = self.peers.me().to_string();
         let assignment = Assignment { node, resource, role, changed_from, replaces, lease, in_haste, names };
@@ -392,7 +388,7 @@ impl Supervisor {
             changed_from: None,
             replaces: None,
             lease: None,
-            in_haste: !self.legacy,
+            in_haste: !self.is_legacy(),
             // It calls nobody.
             names: Names::default(),
         };
@@ -410,7 +406,7 @@ impl Supervisor {
         self.ends_at_once = if lived < RESTART_PAUSE && !holds { self.ends_at_once.saturating_add(1) } else { 0 };
         let doubled = 2_u32.saturating_pow(self.ends_at_once.saturating_sub(1));
         let pause = match lived < RESTART_PAUSE {
-            _ if self.legacy => RESTART_PAUSE,
+            _ if self.is_legacy() => RESTART_PAUSE,
             true => RESTART_PAUSE.min(self.settings.heartbeat_interval / RESTARTS_PER_HEARTBEAT) * doubled,
             false => Duration::ZERO,
         };

@@ -1,6 +1,6 @@
 //! A worker that rests, and what the keeper (`keeper.rs`) does for it.
 
-use super::{Context, Process, Rests, Supervisor, standby};
+use super::{Context, Rests, Supervisor, standby};
 use crate::daemon::ids::ConnId;
 use crate::fence::is_fenced_pair;
 use crate::lease::Ask;
@@ -16,11 +16,7 @@ impl Supervisor {
         let must_watch = self.peers.fence.is_busy() || (self.latest.acts_as_primary && is_fenced_pair(&self.settings));
         // The keeper holds back what a watchdog is told, so one that rests must have been told last that a primary runs.
         let must_watch = must_watch || (self.role == Role::Watchdog && !self.latest.watch.is_heard);
-        matches!(self.worker, Process::Running(_))
-            && !is_busy
-            && !must_watch
-            && !self.legacy
-            && !self.is_called_back(now)
+        self.running().is_some() && !is_busy && !must_watch && !self.is_called_back(now)
     }
 
     /// A node has just connected that the worker does not reach: it calls that one first. What it has tried before that came to nothing.
@@ -84,7 +80,8 @@ impl Supervisor {
     /// The main daemon of another node repeats the last beat of a worker there; whether nothing follows from it but what followed from the last one, and
     /// the answer is the same. Otherwise it has to be heard as any ([`on_again`](Self::on_again)).
     pub(crate) fn goes_on(&mut self, now: Instant, conn: ConnId) -> bool {
-        let is_calm = !self.legacy && self.switchover.is_none() && standby::unfit(now, self) == *self.peers.unfit();
+        let is_calm =
+            !self.is_legacy() && self.switchover.is_none() && standby::unfit(now, self) == *self.peers.unfit();
         if !is_calm || !self.peers.goes_on(now, &self.settings, conn, self.here()) {
             return false;
         }

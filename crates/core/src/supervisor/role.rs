@@ -21,7 +21,7 @@ impl Supervisor {
     /// Takes up what was known of a pause before the start: as long as it lasts, with the role of that time; and what runs, with the primary that
     /// waits.
     pub(crate) fn take_up(&mut self, cx: &mut Context<'_>, found: Option<PauseRecord>, waiting: Option<Waiting>) {
-        let found = found.filter(|_| !self.legacy);
+        let (found, waiting) = if self.is_legacy() { (None, None) } else { (found, waiting) };
         let mut role = (self.settings.role_on_start, RoleReason::Start);
         if let Some(PauseRecord { pause, role: before, kept, runs, .. }) = found {
             self.peers.set_pause(cx.now, &self.settings, Flag::new(cx.now, pause));
@@ -35,7 +35,7 @@ impl Supervisor {
                 self.note_program(cx, runs);
             }
         }
-        if let Some(waiting) = waiting.filter(|_| !self.legacy) {
+        if let Some(waiting) = waiting {
             return self.take_over_waiting(cx, &waiting);
         }
         self.give_role(cx, role.0, role.1);
@@ -82,12 +82,8 @@ impl Supervisor {
             _ if reason.is_takeover() => Some(self.peers.me().to_string()),
             _ => None,
         };
-        match reason {
-            _ if reason.is_takeover() => {}
-            RoleReason::Operator(_) => (self.handshakes.lost, self.hold_off_until) = (None, None),
-            _ => self.handshakes.lost = None,
-        }
-        self.drop_tokens(cx);
+        self.hold_off_until.take_if(|_| matches!(reason, RoleReason::Operator(_)));
+        self.originals.iter_mut().for_each(|originals| originals.on_role(cx, &reason));
         self.gave_away = false;
         match self.worker {
             // Nobody follows who would find what a secondary could not stop.
@@ -114,13 +110,13 @@ impl Supervisor {
         }
         self.on_hand_over_refused(cx, reason.to_string());
         self.last_workers = 0;
-        self.refuse_all(cx);
+        self.originals.iter_mut().for_each(|originals| originals.close_all(cx));
         match self.worker {
             Process::Running(id) | Process::Ending { id, .. } => {
                 // One that comes back without another daemon would have to be asked again. Where the voters of before still count, a third one could
                 // get the vote of this node when that is back, and win with it.
                 let voters = self.voters_in_force().map_or(0, Voters::len);
-                if comes_back && !self.legacy && is_pair(self.settings.nodes.len()) && is_pair(voters) {
+                if comes_back && !self.is_legacy() && is_pair(self.settings.nodes.len()) && is_pair(voters) {
                     let highest = self.highest.max(self.peers.voter().map_or(0, Voter::highest));
                     cx.out.push(Action::Order { id, order: Order::LastWord { highest } });
                 }
@@ -183,7 +179,7 @@ impl Supervisor {
     fn follows_file(&self, next: &Resource) -> Option<Role> {
         let is_changed = (self.settings.role_on_start == Role::Watchdog) != (next.role_on_start == Role::Watchdog);
         match (self.role, next.role_on_start) {
-            _ if !is_changed || self.is_paused() || self.legacy => None,
+            _ if !is_changed || self.is_paused() || self.is_legacy() => None,
             (Role::Secondary, Role::Watchdog) => Some(Role::Watchdog),
             (Role::Watchdog, Role::Secondary | Role::Primary) => Some(Role::Secondary),
             _ => None,
@@ -201,7 +197,7 @@ impl Supervisor {
     /// What runs is stopped by the script that has started it, and started by that of the configuration.
     pub(super) fn exchange_program(&mut self, cx: &mut Context<'_>) {
         let Process::Running(id) = self.worker else { return };
-        if self.role == Role::Primary && !self.legacy {
+        if self.role == Role::Primary && !self.is_legacy() {
             // The votes stay here: it is started again by the new script.
             let me = self.peers.me().to_string();
             self.end_worker(cx, "the configuration has a new exec", Some(me));
@@ -213,11 +209,11 @@ impl Supervisor {
 
     /// An operator answers for making this node primary without a majority.
     pub(crate) fn force(&mut self, cx: &mut Context<'_>, reason: RoleReason) {
-        if self.leaving || self.legacy {
+        if self.leaving {
             return;
         }
-        // It would start nothing now, and beside that one as soon as they do not hear each other.
-        if self.peers.runs_on_now(cx.now, &self.settings).is_some() {
+        // It would start nothing now, and beside that one as soon as they do not hear each other. Among originals no vote is needed.
+        if self.is_legacy() || self.peers.runs_on_now(cx.now, &self.settings).is_some() {
             return self.give_role(cx, Role::Primary, reason);
         }
         self.event(cx, Event::Forced);
@@ -226,6 +222,6 @@ impl Supervisor {
         }
         self.force = true;
         self.set_role(cx, Role::Primary, reason);
-        self.force = self.role == Role::Primary && !matches!(self.worker, Process::Running(_));
+        self.force = self.role == Role::Primary && self.running().is_none();
     }
 }

@@ -46,7 +46,8 @@ impl Supervisor {
     pub(crate) fn keep_former_secret(&mut self, next: &mut Resource) {
         let me = self.peers.me();
         let is_other = |node: &&String| *node != me;
-        let (Some(old), Some(new), false) = (&self.settings.key, &mut next.key, self.legacy || self.leaving) else {
+        let (Some(old), Some(new), false) = (&self.settings.key, &mut next.key, self.is_legacy() || self.leaving)
+        else {
             self.secrets = Secrets::default();
             return;
         };

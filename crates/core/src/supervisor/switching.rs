@@ -50,7 +50,7 @@ impl Supervisor {
 
     /// What keeps a resource where it is, whatever role this node has.
     pub(super) fn may_switch(&self, now: Instant) -> Result<(), String> {
-        if self.legacy {
+        if self.is_legacy() {
             return Err("among hastmon 0.3 (--legacy-peers) there is no lease to hand over".to_string());
         }
         if self.is_paused() {

@@ -22,7 +22,7 @@ impl Supervisor {
             return;
         }
         let count = self.complaints.within(cx.now, self.settings.complaint_interval);
-        let threshold = if self.legacy { self.settings.complaint_count } else { 0 };
+        let threshold = if self.is_legacy() { self.settings.complaint_count } else { 0 };
         let wish = self.wish(cx.now);
         let stays = match wish {
             Wish::Stays(why) => Some(why),
@@ -30,7 +30,7 @@ impl Supervisor {
         };
         self.event(cx, Event::ComplaintHeard { from, count, threshold, stays });
         self.order(cx, Order::Complaint);
-        if self.legacy && matches!(wish, Wish::WaitsForTurn | Wish::Stands) {
+        if self.is_legacy() && matches!(wish, Wish::WaitsForTurn | Wish::Stands) {
             self.take_over(cx, false);
         }
     }
@@ -40,21 +40,30 @@ impl Supervisor {
         if self.role != Role::Secondary {
             return Wish::NotSecondary;
         }
-        let missing = if self.legacy { self.complaints_missing(now) } else { 0 };
-        match self.why_stay_secondary(now) {
-            _ if missing > 0 => Wish::Needs(missing),
-            Some(why) => Wish::Stays(why),
-            None if !self.legacy && !self.takes_over() => Wish::Manual,
-            None if !self.legacy && now < self.silent_at() => Wish::Listens(self.silent_at().since(now)),
-            None if self.waits_for_turn() => Wish::WaitsForTurn,
-            None => Wish::Stands,
+        match (self.lacks(now), self.why_stay_secondary(now)) {
+            (Some(needs @ Wish::Needs(_)), _) => needs,
+            (_, Some(why)) => Wish::Stays(why),
+            _ if !self.takes_over() => Wish::Manual,
+            (Some(listens), None) => listens,
+            (None, None) if self.waits_for_turn() => Wish::WaitsForTurn,
+            (None, None) => Wish::Stands,
         }
     }
 
-    /// How many more it takes until there are enough.
-    pub(super) fn complaints_missing(&self, now: Instant) -> u32 {
-        let count = self.complaints.within(now, self.settings.complaint_interval);
-        complaints_needed(&self.settings).saturating_sub(count)
+    /// The complaints or the silence that a takeover still lacks.
+    pub(super) fn lacks(&self, now: Instant) -> Option<Wish> {
+        if self.is_legacy() {
+            let missing = complaints_needed(&self.settings).saturating_sub(self.complaints(now));
+            return (missing > 0).then_some(Wish::Needs(missing));
+        }
+        (now < self.silent_at()).then(|| Wish::Listens(self.silent_at().since(now)))
+    }
+
+    /// Complaints about a primary that was connected say that it did not run the resource (yet), not that it is dead: a slow start must not
+    /// count as one. Only those of the last heartbeat may already be about its death, which a silent connection shows late.
+    pub(super) fn forget_early_complaints(&mut self, now: Instant) {
+        let heartbeat = self.settings.heartbeat_interval;
+        self.complaints.forget_before(now - (heartbeat + heartbeat / 8));
     }
 
     /// The worker has won the lease for this node.
@@ -76,7 +85,7 @@ impl Supervisor {
         if self.is_paused() {
             return Some(StaysSecondary::Paused);
         }
-        if self.handshakes.served.is_some() || self.primary.is_some() {
+        if self.primary.is_some() || self.originals.as_ref().is_some_and(|originals| originals.served.is_some()) {
             return Some(StaysSecondary::Connected);
         }
         if matches!(self.worker, Process::Ending { .. }) || self.leaving {
@@ -91,7 +100,7 @@ impl Supervisor {
     /// Nobody else is there who could run the resource, or may do so: holding off would leave it to nobody.
     fn is_last(&self, now: Instant) -> bool {
         let may_run = |word: &Word| matches!(word.role, Role::Primary | Role::Secondary) && word.silent_for.is_none();
-        !self.legacy && now >= self.silent_at() && !self.peers.words(now, &self.settings).values().any(may_run)
+        !self.is_legacy() && now >= self.silent_at() && !self.peers.words(now, &self.settings).values().any(may_run)
     }
 
     /// For how long this node does not take over, because its own starts have failed.

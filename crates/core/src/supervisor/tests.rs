@@ -4,10 +4,17 @@ use super::*;
 use crate::daemon::Input;
 use crate::event::{GiveUp, StaysSecondary, WorkerNext};
 use crate::testing::{B, C, DaemonBench, RESOURCE, WATCHDOG, address, config, config_of, ms, s};
+use crate::time::Duration;
+use crate::types::State;
 use crate::wire::session::Answer;
+use crate::wire::session::Refusal;
+use crate::worker::Farewell;
+use crate::worker::ToDaemon;
 use crate::worker::{LeaseReport, LinkId, RemoteReport};
 use alloc::boxed::Box;
+use alloc::string::ToString;
 use alloc::vec;
+use alloc::vec::Vec;
 
 const IS_INIT: &str = "Remote node acts as init for the resource and not as secondary.";
 const IS_WATCHDOG: &str = "Remote node acts as watchdog for the resource and not as secondary.";

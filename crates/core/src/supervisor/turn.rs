@@ -7,7 +7,7 @@
 use alloc::string::String;
 use core::cmp::Reverse;
 
-use super::{Context, Process, Supervisor};
+use super::{Context, Supervisor};
 use crate::daemon::turns::{Rank, Stage};
 use crate::event::{Event, RoleReason, StaysSecondary};
 use crate::lease::voter::Voter;
@@ -124,7 +124,7 @@ impl Supervisor {
 
     /// With the lease, only a majority of votes makes a primary: the worker asks for them when they are free. Without it, complaints are enough.
     fn stand(&mut self, cx: &mut Context<'_>) {
-        if self.legacy {
+        if self.is_legacy() {
             let complaints = self.complaints(cx.now);
             self.set_role(cx, Role::Primary, RoleReason::Takeover { complaints });
         } else {
@@ -188,8 +188,8 @@ impl Supervisor {
         if self.turn.primary.is_some() {
             return !self.is_paused() && !self.leaving;
         }
-        let can_stand = self.legacy || matches!(self.worker, Process::Running(_));
-        let wants = released || if self.legacy { self.complaints_missing(now) == 0 } else { now >= self.silent_at() };
+        let can_stand = self.is_legacy() || self.running().is_some();
+        let wants = released || self.lacks(now).is_none();
         self.role == Role::Secondary && can_stand && wants && self.why_stay_secondary(now).is_none()
     }
 

@@ -3,7 +3,7 @@
 //! A secondary waits for a node that holds the lease (`notice.rs`); a watchdog also complains of one that holds it and runs nothing. Among originals
 //! the worker polls, and its complaints are only counted here.
 
-use super::{Context, Process, Supervisor};
+use super::{Context, Supervisor};
 use crate::complaints::Complaints;
 use crate::event::Event;
 use crate::time::Instant;
@@ -44,7 +44,7 @@ impl Watch {
 impl Supervisor {
     /// The beginning of the silence, while this node is a watchdog with the lease.
     fn watches_since(&self) -> Option<Instant> {
-        self.latest.watch.since.filter(|_| self.role == Role::Watchdog && matches!(self.worker, Process::Running(_)))
+        self.latest.watch.since.filter(|_| self.role == Role::Watchdog && self.running().is_some())
     }
 
     /// When the next complaint is due.

@@ -4,7 +4,7 @@
 
 use alloc::string::String;
 
-use super::{Context, Process, Supervisor, standby};
+use super::{Context, Supervisor, standby};
 use crate::event::RoleReason;
 use crate::time::{Duration, Instant};
 use crate::types::Role;
@@ -32,7 +32,7 @@ impl Supervisor {
     pub(super) fn yield_to(&mut self, cx: &mut Context<'_>, node: String, theirs: i32) {
         let ours = self.settings.priority;
         // Not while the worker is changed that has won the lease: it could not give it back.
-        let is_ready = matches!(self.worker, Process::Running(_)) && self.latest.acts_as_primary;
+        let is_ready = self.running().is_some() && self.latest.acts_as_primary;
         let holds = self.role == Role::Primary && is_ready && self.holds_lease(cx.now);
         // What runs by the word of an operator has no lease yet that the other node could get.
         let holds = holds && !self.runs_by_force() && standby::why_keep_lease(cx.now, self).is_none();

@@ -98,7 +98,7 @@ pub(crate) fn off(supervisor: &Supervisor) -> Option<&str> {
 
 /// What there is; nothing where no worker looks at the others.
 pub(crate) fn reserve(now: Instant, supervisor: &Supervisor) -> Option<Reserve> {
-    let lease = supervisor.lease_report().filter(|_| !supervisor.is_legacy())?;
+    let lease = supervisor.lease_report()?;
     let (peers, settings) = (supervisor.peers(), supervisor.settings());
     let mut lacking = Vec::new();
     let mut lacks = |node: &str, what, why: &str| {

@@ -43,7 +43,7 @@ pub(crate) struct Base {
     /// Why this node is not ready to take over, as the last `status` has said.
     pub(crate) not_ready: Option<String>,
     pub(crate) watch: Watch,
-    pub(super) ending: Option<Ending>,
+    pub(crate) ending: Option<Ending>,
     /// Who alone may have the lease after this worker's end.
     pub(super) successor: Option<String>,
     /// The name of this node.
@@ -143,7 +143,7 @@ pub(super) enum EndMode {
 }
 
 #[derive(Debug)]
-pub(super) struct Ending {
+pub(crate) struct Ending {
     pub(super) farewell: Farewell,
     pub(super) mode: EndMode,
     pub(super) reason: Reason,

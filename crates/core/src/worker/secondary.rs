@@ -8,12 +8,12 @@ use crate::config::Resource;
 use crate::event::Event;
 use crate::hooks::{Finished, Hook};
 use crate::lease::FOR_EVER;
+use crate::originals::input::OriginalInput;
 use crate::originals::served::Served;
 use crate::time::{Instant, next_beat};
 use crate::types::State;
 use crate::worker::action::Action;
 use crate::worker::base::{Base, answer_of};
-use crate::worker::ids::LinkId;
 use crate::worker::report::RemoteReport;
 
 #[derive(Debug, Default)]
@@ -48,11 +48,6 @@ impl Secondary {
 
     pub(crate) fn next_deadline(&self, base: &Base) -> Instant {
         self.next_heartbeat.min(self.served.silent_at(base).unwrap_or(FOR_EVER))
-    }
-
-    /// An original that is primary.
-    pub(crate) const fn served(&mut self) -> &mut Served {
-        &mut self.served
     }
 
     pub(crate) fn remotes(&self, resource: &Resource) -> Vec<RemoteReport> {
@@ -156,8 +151,8 @@ impl Secondary {
         self.primary.is_some()
     }
 
-    /// The primary that is served asks for the state here.
-    pub(crate) fn on_heartbeat(&mut self, now: Instant, base: &mut Base, link: LinkId, seq: u64) {
+    /// News of an original that is primary, and may ask for the state here.
+    pub(crate) fn hear_original(&mut self, now: Instant, base: &mut Base, said: OriginalInput) {
         let state = match base.state {
             // A primary that waits for us must not start before that, however long `status` takes.
             _ if !base.has_status() => State::Stopping,
@@ -165,7 +160,7 @@ impl Secondary {
             State::Failed if self.left_by_stop == Some(State::Run) => State::Run,
             state => state,
         };
-        self.served.on_heartbeat(now, base, link, seq, state);
+        self.served.hear(now, base, said, state);
     }
 
     pub(crate) fn close(&mut self, now: Instant, base: &mut Base, tell_script: bool) {

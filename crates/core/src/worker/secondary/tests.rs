@@ -6,6 +6,7 @@ use crate::originals::input::OriginalInput;
 use crate::testing::{B, Bench, Script, assignment, ms, resource, s};
 use crate::time::Duration;
 use crate::types::Role;
+use crate::worker::LinkId;
 use crate::worker::to_daemon::ToDaemon;
 use crate::worker::{Action, Assignment, Order};
 use alloc::boxed::Box;
