@@ -264,7 +264,7 @@ impl Worker {
 
     /// The epoch of the lease that is held, for the script.
     pub fn epoch(&self) -> Option<u64> {
-        self.members.as_deref().and_then(|members| members.claim().epoch())
+        self.members.as_deref().and_then(Members::epoch)
     }
 
     /// Whether it is known that the resource does not run here.

@@ -5,7 +5,6 @@ use alloc::string::{String, ToString};
 use super::{Action, Duty, EndMode, Ending, Farewell, Worker};
 use crate::event::{Event, GiveUp};
 use crate::hooks::{Hook, Reason};
-use crate::lease::FOR_EVER;
 use crate::lease::rules::{Rule, is_off};
 use crate::time::{Duration, Instant};
 use crate::types::State;
@@ -24,14 +23,12 @@ impl Worker {
         }
         let Some(members) = &mut self.members else { return };
         let is_busy = self.base.is_calling(Hook::Start) || self.base.is_calling(Hook::Stop);
+        let kept_until = members.kept_until(now);
         match self.duty {
             // Nobody would be here to stop it when the pause is over, and its votes are free.
-            Duty::Primary(_)
-                if !is_busy && members.claim().kept_by_majority().is_some_and(|until| until != FOR_EVER) =>
-            {
-                let lease_ends = members.claim().until().unwrap_or(now);
+            Duty::Primary(_) if kept_until.is_some() && !is_busy => {
                 self.base.leaves_running = true;
-                self.base.secures_until = Some(lease_ends.min(now + self.base.resource.timeout));
+                self.base.secures_until = kept_until.map(|until| until.min(now + self.base.resource.timeout));
                 members.leave(now, &mut self.base);
             }
             Duty::Primary(_) => {
@@ -44,8 +41,7 @@ impl Worker {
     }
 
     pub(super) fn tell_left_running(&mut self, is_busy: bool) {
-        let Some(claim) = self.members.as_deref().map(Members::claim) else { return };
-        let (kept, of) = (claim.kept(), claim.voters().len());
+        let Some((kept, of)) = self.members.as_deref().map(Members::kept_of) else { return };
         self.base.event(match self.base.leaves_running {
             true => Event::LeftRunning { kept, of },
             false => Event::NotLeftRunning { kept, of, is_busy },
@@ -79,7 +75,7 @@ impl Worker {
         };
         let why_not = if self.base.ending.is_some() {
             Some("the change of another role is under way".to_string())
-        } else if !members.claim().holds(now) {
+        } else if !members.holds(now) {
             Some("this node does not hold the lease".to_string())
         } else {
             members.why_not_ready(&to)

@@ -99,7 +99,7 @@ fn a_stop_that_fails_is_followed_by_a_kill() {
 #[test]
 fn votes_are_asked_for_no_longer_than_a_kill_takes() {
     let cluster = runs(KNOWS);
-    let held = cluster.bench.worker.members.as_ref().unwrap().claim().terms();
+    let held = cluster.bench.worker.members.as_ref().unwrap().terms();
     assert_eq!(held.hold(), s(3) + ms(300));
 }
 

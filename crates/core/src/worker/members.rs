@@ -2,7 +2,7 @@
 //! (at every third while there is nothing to say); and over them the claim on the lease. Without the lease (among originals) there are none.
 //!
 //! Decides when to beat to whom, and what of the claim goes with it. `members/candidate.rs` decides when to ask for votes, [`Claim`] what they come to,
-//! and the role what follows from it.
+//! and the role what follows from it, by the questions of `members/lender.rs`.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
@@ -11,11 +11,10 @@ use alloc::vec::Vec;
 
 use crate::config::{Address, Resource};
 use crate::fence::is_pair;
-use crate::guardian::Permit;
 use crate::hooks::Hook;
 use crate::lease::claim::Claim;
 use crate::lease::rules::{Rule, is_off};
-use crate::lease::{Ask, FOR_EVER, GivenBack, Grant, Refusal, Release, Voters};
+use crate::lease::{Ask, GivenBack, Grant, Refusal, Release, Voters};
 use crate::rest::REST_BEATS;
 use crate::time::{Duration, Instant, next_beat};
 use crate::timing::terms;
@@ -28,6 +27,7 @@ use crate::worker::to_daemon::ToDaemon;
 
 mod candidate;
 mod free;
+mod lender;
 mod links;
 mod member;
 mod release;
@@ -180,16 +180,6 @@ impl Members {
         members
     }
 
-    pub(crate) const fn claim(&self) -> &Claim {
-        &self.claim
-    }
-
-    /// The lease is held by the word of an operator.
-    pub(crate) fn force(&mut self) {
-        self.candidacy = None;
-        self.claim.force();
-    }
-
     pub(crate) fn take_news(&mut self) -> Vec<News> {
         core::mem::take(&mut self.news)
     }
@@ -211,25 +201,6 @@ impl Members {
             self.next_beat
         };
         [Some(next_beat), silence, candidacy].into_iter().flatten().min().unwrap_or(next_beat)
-    }
-
-    /// When the lease ends that is held here, or that the worker before held; `None`: nothing may run.
-    pub(crate) fn lease_ends(&self) -> Option<Instant> {
-        let keep_until = self.keep_until.filter(|_| !is_off(Rule::KeepUntil));
-        // A secondary that has won has started nothing yet.
-        self.claim.until().filter(|_| self.role == Role::Primary).or(keep_until)
-    }
-
-    /// What the votes come to, for the guardian.
-    pub(crate) fn permit(&self) -> Option<Permit> {
-        let epoch = self.claim.epoch().filter(|_| self.role == Role::Primary);
-        let budget = self.promised.filter(|_| epoch.is_none()).unwrap_or(self.claim.terms().stop);
-        Some(Permit { epoch, until: self.lease_ends()?, budget })
-    }
-
-    /// What the worker before has left running has been stopped.
-    pub(crate) const fn let_go(&mut self) {
-        self.keep_until = None;
     }
 
     /// Whether this node stands for the lease, or would if enough others were in reach.
@@ -340,11 +311,6 @@ impl Members {
     pub(crate) fn leave(&mut self, now: Instant, base: &mut Base) {
         self.leaves = true;
         self.beat_all(now, base);
-    }
-
-    /// Whether a majority keeps its votes for this node, as far as anybody knows: what runs here may go on without end.
-    pub(crate) fn is_kept(&self) -> bool {
-        self.claim.is_kept() || (self.keep_until == Some(FOR_EVER) && self.claim.until().is_none())
     }
 
     /// What is asked for next shall be kept while what runs, or may run, is paused. After that, too, as long as it would end the lease and could not

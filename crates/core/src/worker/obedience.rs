@@ -1,6 +1,6 @@
 //! What follows from an order of the main daemon, in each role.
 
-use alloc::string::{String, ToString};
+use alloc::string::String;
 
 use super::base::EndMode;
 use super::order::Order;
@@ -101,7 +101,7 @@ impl Worker {
     /// The main daemon has answered for this node.
     fn on_own_verdict(&mut self, now: Instant, verdict: &Verdict) {
         if let Some(members) = &mut self.members {
-            let me = members.claim().me().to_string();
+            let me = self.base.node.clone();
             members.on_verdict(now, &mut self.base, &me, verdict);
         }
     }
@@ -129,7 +129,7 @@ impl Worker {
             members.note_epoch(highest);
             members.note_given_back(given_back);
             let heartbeats = self.base.heartbeat() * STAND_BEATS;
-            let until = now + members.claim().terms().hold().max(heartbeats);
+            let until = now + members.terms().hold().max(heartbeats);
             members.stand(now, &self.base, until);
             if released {
                 members.note_released(now, &self.base);

@@ -396,8 +396,8 @@ impl Primary {
 
     /// Notes since when other nodes say that the resource may run there, though the lease is held here: each start waits for the same end.
     fn mind_others(&mut self, now: Instant, base: &Base, members: Option<&Members>) {
-        let says_so = !base.is_paused()
-            && members.is_some_and(|members| members.claim().holds(now) && members.that_runs().is_some());
+        let says_so =
+            !base.is_paused() && members.is_some_and(|members| members.holds(now) && members.that_runs().is_some());
         self.waits_for_others = says_so.then(|| self.waits_for_others.unwrap_or(now));
     }
 

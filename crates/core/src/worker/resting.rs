@@ -45,7 +45,7 @@ impl Worker {
     /// When its lease makes it wake, unless that is renewed in its place.
     fn lease_wakes(&self) -> Option<Instant> {
         let members = self.members.as_deref()?;
-        Some(rest::wakes_at(members.lease_ends()?, self.base.heartbeat(), members.claim().terms().lease))
+        Some(rest::wakes_at(members.lease_ends()?, self.base.heartbeat(), members.terms().lease))
     }
 
     /// When it wakes, whatever is done for it.
@@ -63,7 +63,7 @@ impl Worker {
         let lease = self
             .members
             .as_ref()
-            .and_then(|members| Some(Carried { epoch: members.claim().epoch()?, until: members.lease_ends()? }));
+            .and_then(|members| Some(Carried { epoch: members.epoch()?, until: members.lease_ends()? }));
         Some(Sleep { lease: lease.zip(self.lease_wakes()), at_latest: self.wakes_anyway(since) })
     }
 

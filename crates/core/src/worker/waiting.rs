@@ -2,11 +2,11 @@
 
 use alloc::string::ToString as _;
 
-use super::{Action, EndMode, Farewell, Worker};
+use super::{Action, EndMode, Farewell, Members, Worker};
 use crate::event::Event;
 use crate::guardian::Permit;
 use crate::hooks::Hook;
-use crate::succession::{Bequest, Succession, Waiting, patience};
+use crate::succession::{Succession, Waiting, patience};
 use crate::time::Instant;
 use crate::worker::Duty;
 use crate::worker::to_daemon::ToDaemon;
@@ -43,7 +43,7 @@ impl Worker {
         // Its own lease, or that of the worker whose place it has just taken.
         let has_lease = members.lease_ends().is_some_and(|end| now < end);
         let runs_on = matches!(self.duty, Duty::Primary(_)) && has_lease && !is_left;
-        runs_on.then(|| members.claim().terms().lease)
+        runs_on.then(|| members.terms().lease)
     }
 
     /// Nobody can find this worker, or nobody came.
@@ -95,7 +95,7 @@ impl Worker {
         let Some(members) = &self.members else { return };
         let Some(Permit { until, budget, .. }) = members.permit() else { return };
         let program = self.base.resource.exec.to_string();
-        let waiting = Waiting { until, is_forced: members.claim().is_forced(), budget, program };
+        let waiting = Waiting { until, is_forced: members.is_forced(), budget, program };
         if let Some(waits) = self.waits.as_mut().filter(|waits| waits.told.as_ref() != Some(&waiting)) {
             waits.told = Some(waiting.clone());
             self.base.act(Action::Await(Some(waiting)));
@@ -105,11 +105,8 @@ impl Worker {
     /// At the very end: what goes on keeps its lease.
     pub(super) fn bequeath(&mut self) {
         let goes_on = self.base.leaves_running && self.base.guardian.is_open() && matches!(self.duty, Duty::Primary(_));
-        if let Some(claim) = self.members.as_deref().filter(|_| goes_on).map(|members| members.claim())
-            && let Some(grant) = claim.grant()
-        {
-            self.base.act(Action::Bequeath(Bequest { grant, voters: claim.voters().digest() }));
-        }
+        let bequest = self.members.as_deref().filter(|_| goes_on).and_then(Members::bequest);
+        self.base.out.extend(bequest.map(Action::Bequeath));
     }
 
     /// Nobody else could tell this worker of a pause.
