@@ -2,9 +2,7 @@
 //! lease in `notice.rs`, among originals by the complaints (`Supervisor::on_complaint`).
 
 use alloc::boxed::Box;
-use alloc::collections::BTreeMap;
 use alloc::string::{String, ToString};
-use alloc::vec::Vec;
 
 use crate::complaints::Complaints;
 use crate::config::{Program, Resource};
@@ -12,7 +10,7 @@ use crate::daemon::action::Action;
 use crate::daemon::ids::{ConnId, WorkerId};
 use crate::event::{Event, RoleReason, StaysSecondary, WorkerFault};
 use crate::failures::Failure;
-use crate::lease::{FOR_EVER, Grant};
+use crate::lease::FOR_EVER;
 use crate::originals::primaries::Originals;
 use crate::time::{Duration, Instant, Told};
 use crate::types::{Role, State};
@@ -24,6 +22,7 @@ pub(crate) mod context;
 mod fencing;
 mod latest;
 mod missed;
+mod next;
 mod notice;
 mod nowhere;
 mod originals;
@@ -47,10 +46,12 @@ pub use crate::originals::primaries::MAX_HALF_OPEN;
 pub(crate) use context::{Common, Context};
 use latest::{Latest, Rests};
 use missed::Missed;
+use next::Next;
 use notice::Notice;
 use nowhere::Nowhere;
 use pausing::Notes;
 use peers::Peers;
+use process::Ends;
 use secrets::Secrets;
 use switchover::Switchover;
 use turn::Turn;
@@ -120,8 +121,6 @@ pub struct Supervisor {
     /// Why the parts of the resource cannot work here, as was looked last.
     faulty: Option<String>,
     hold_off_until: Option<Instant>,
-    /// What the starts came to after which this node gave up, last.
-    gave_up_over: Vec<Failure>,
 
     worker: Process,
     latest: Latest,
@@ -130,32 +129,13 @@ pub struct Supervisor {
     told: Role,
     /// The role that it knew before.
     told_before: Role,
-    /// How many workers have ended at once, one after the other, while no lease ran.
-    ends_at_once: u32,
-    /// Why no worker could be started, as told.
-    told_not_started: Option<String>,
-    /// What the next worker gets: a lease that was won for it, or the word of an operator.
-    grant: Option<Grant>,
-    force: bool,
-    /// The last worker died, or could not stop what it had in hand, and that may still run: the script that can stop it.
-    left_running: Option<Program>,
-    /// Workers that were started for that since the resource is to leave.
-    last_workers: u32,
-    /// The resource may run here without a right to: a `stop` has failed, or a primary has died that was to stop it or that had no kept votes. Until it
-    /// is known that it does not run.
-    must_stop: bool,
-
+    ends: Ends,
+    next: Next,
     /// Until when the lease runs of which the primary's worker has told, unless it was given back.
     lease_until: Option<Instant>,
-    /// A node whose vote its primary has had though it is away.
-    stood_for: Option<String>,
-    /// The highest epoch that its workers have heard of.
-    highest: u64,
     /// The nodes that have connected by protocol 1, and the vote of this node.
     peers: Peers,
     secrets: Secrets,
-    /// The digests of the voters that the other nodes had in force when they were heard last.
-    their_voters: BTreeMap<String, u64>,
     /// The connection of the primary that this node hears, with the lease.
     primary: Option<ConnId>,
     /// What it has noticed of the end of a primary.
@@ -174,8 +154,6 @@ pub struct Supervisor {
     /// Nodes that a primary has missed for long.
     missed: Missed,
     nowhere: Nowhere,
-    /// It was to end here, and could not be stopped.
-    stays: bool,
     /// What has run since before the pause, where the configuration has something else by now: nothing is stopped or started while it lasts.
     runs_before_pause: Option<Program>,
 }
@@ -209,24 +187,15 @@ impl Supervisor {
             turn: Turn::default(),
             faulty: None,
             hold_off_until: None,
-            gave_up_over: Vec::new(),
             worker: Process::None,
             latest: Latest::new(now, Program::default(), false),
             report: None,
             told: Role::Init,
             told_before: Role::Init,
-            ends_at_once: 0,
-            told_not_started: None,
-            grant: None,
-            force: false,
-            left_running: None,
-            last_workers: 0,
-            must_stop: false,
+            ends: Ends::default(),
+            next: Next::default(),
             lease_until: None,
-            stood_for: None,
-            highest: 0,
             secrets: Secrets::default(),
-            their_voters: BTreeMap::new(),
             primary: None,
             notice: Notice::default(),
             told_of_release: None,
@@ -238,7 +207,6 @@ impl Supervisor {
             notes: Notes::default(),
             missed: Missed::default(),
             nowhere: Nowhere::default(),
-            stays: false,
             runs_before_pause: None,
         }
     }
@@ -299,7 +267,7 @@ impl Supervisor {
             Process::Ending { .. } if self.leaving => Some(self.why_leaving().to_string()),
             Process::Ending { .. } => Some("what the role before has begun is being ended".to_string()),
             Process::Pausing(until) => {
-                let why = self.told_not_started.as_ref().map_or(String::new(), |why| alloc::format!(" ({why})"));
+                let why = self.ends.not_started.as_ref().map_or(String::new(), |why| alloc::format!(" ({why})"));
                 Some(alloc::format!("the worker is started in {}{why}", Told(until.since(now))))
             }
             Process::Running(_) if self.role != Role::Init && self.report.is_none() => {
@@ -334,7 +302,7 @@ impl Supervisor {
 
     /// Nobody looks after it any more, and it may still run.
     pub(crate) const fn is_left_to_itself(&self) -> bool {
-        self.stays
+        self.ends.stays
     }
 
     /// The daemon stops, or the resource has left the configuration.
@@ -346,7 +314,7 @@ impl Supervisor {
     pub(crate) fn failures(&self, now: Instant) -> impl Iterator<Item = &Failure> {
         let latest = self.report().map_or(&[][..], |report| &report.failures);
         let matters = move |old: &&Failure| self.holds_off(now).is_some() && !latest.contains(old);
-        self.gave_up_over.iter().filter(matters).chain(latest)
+        self.ends.gave_up_over.iter().filter(matters).chain(latest)
     }
 
     /// What is wrong around parts that work, as they say themselves.
@@ -386,23 +354,19 @@ impl Supervisor {
                 self.peers.mind_voters(cx, &self.settings, lease);
                 self.notice.on_report(lease);
                 self.watch_answers(cx.now, lease);
-                self.highest = self.highest.max(lease.highest);
-                self.stood_for.clone_from(&lease.stands_for);
+                self.next.on_report(&self.settings, lease);
                 self.peers.fence.note_report(cx.now, &self.settings, &lease.others);
             }
             let holds = report.lease.as_ref().is_some_and(|lease| lease.until.is_some_and(|until| cx.now < until));
             let is_settled = report.state == State::Stopped || (self.role == Role::Primary && holds);
-            self.must_stop = report.state == State::Failed || (self.must_stop && !is_settled);
-            let heard = report.lease.iter().flat_map(|lease| &lease.in_force).filter(|(_, voters)| *voters != 0);
-            self.their_voters.extend(heard.cloned());
-            self.their_voters.retain(|node, _| self.settings.nodes.contains(node));
+            self.ends.must_stop = report.state == State::Failed || (self.ends.must_stop && !is_settled);
             self.report = Some(report);
             self.note_missed(cx.now);
             self.mind_silence(cx);
             self.mind_fence(cx);
             self.record_pause(cx);
             self.give_back_kept(cx);
-            self.told_not_started = None;
+            self.ends.not_started = None;
             self.on_word(cx);
         }
     }

@@ -86,7 +86,7 @@ impl Supervisor {
             Role::Init | Role::Watchdog => false,
         };
         if is_unknown && matches!(&found, Ok(Some(record)) if may_run(record)) {
-            self.must_stop = true;
+            self.ends.must_stop = true;
             self.order(cx, Order::MustStop);
         }
         self.peers.on_record_found(cx, &self.settings, found);
@@ -218,7 +218,7 @@ impl Supervisor {
         if release.was_held || self.runs_for_ever() {
             self.lease_until = None;
             // It had won, and was told of another primary before it heard that its victory counts: the next worker must win anew.
-            self.grant.take_if(|grant| grant.epoch <= release.epoch);
+            self.next.grant.take_if(|grant| grant.epoch <= release.epoch);
         }
         self.peers.on_release(cx, &self.settings, release);
     }

@@ -121,8 +121,8 @@ impl Supervisor {
             self.peers.set_pause(cx.now, &self.settings, Flag::new(cx.now, found.pause));
         }
         self.leave(cx, "the resource has left the configuration", false);
-        self.left_running = found.runs;
-        match self.left_running {
+        self.ends.left_running = found.runs;
+        match self.ends.left_running {
             Some(_) => self.start_worker(cx),
             None => self.event(cx, Event::MayStillRun),
         }

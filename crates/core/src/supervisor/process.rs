@@ -41,6 +41,26 @@ const TEMPORARY_FAILURE: i32 = 75;
 /// Spreads the numbers of workers over all bits: 2^64 divided by the golden ratio.
 const SEED_STEP: u64 = 0x9e37_79b9_7f4a_7c15;
 
+/// What the ends of workers have left behind.
+#[derive(Debug, Default)]
+pub(super) struct Ends {
+    /// How many workers have ended at once, one after the other, while no lease ran.
+    at_once: u32,
+    /// Why no worker could be started, as told.
+    pub(super) not_started: Option<String>,
+    /// What the starts came to after which this node gave up, last.
+    pub(super) gave_up_over: Vec<Failure>,
+    /// The last worker died, or could not stop what it had in hand, and that may still run: the script that can stop it.
+    pub(super) left_running: Option<Program>,
+    /// Workers that were started for that since the resource is to leave.
+    pub(super) last_workers: u32,
+    /// The resource may run here without a right to: a `stop` has failed, or a primary has died that was to stop it or that had no kept votes. Until it
+    /// is known that it does not run.
+    pub(super) must_stop: bool,
+    /// It was to end here, and could not be stopped.
+    pub(super) stays: bool,
+}
+
 impl Supervisor {
     /// Starts a worker where there was none. For a primary the operator waits, or those who use the resource.
     pub(super) fn start_in_turn(&mut self, cx: &mut Context<'_>) {
@@ -115,8 +135,8 @@ impl Supervisor {
         let ended_as_told = matches!(self.worker, Process::Ending { .. });
         self.worker = Process::None;
         // The operator's word was for the resource, whatever script starts it by now.
-        self.force |= ended_as_told && is_forced && self.told == Role::Primary && self.role == Role::Primary;
-        if ended_as_told && self.left_running.is_some() {
+        self.next.force |= ended_as_told && is_forced && self.told == Role::Primary && self.role == Role::Primary;
+        if ended_as_told && self.ends.left_running.is_some() {
             if matches!(exit, WorkerExit::Farewell(_)) {
                 // It has said itself that the resource may still run.
                 self.worker = Process::Pausing(cx.now + self.settings.heartbeat_interval.max(RESTART_PAUSE));
@@ -126,7 +146,7 @@ impl Supervisor {
             return;
         }
         if self.leaving {
-            self.stays = may_run;
+            self.ends.stays = may_run;
             self.start_worker(cx);
             return;
         }
@@ -153,7 +173,7 @@ impl Supervisor {
         match exit {
             WorkerExit::Farewell(Farewell::AsOrdered) if self.role == Role::Init => {}
             WorkerExit::Farewell(Farewell::GaveUp(why)) => {
-                self.gave_up_over = failures;
+                self.ends.gave_up_over = failures;
                 self.on_gave_up(cx, why);
             }
             WorkerExit::Farewell(Farewell::HandedOver(to)) if may_run => {
@@ -175,8 +195,8 @@ impl Supervisor {
             }
             WorkerExit::NotStarted(why) => {
                 // It is tried every second.
-                if self.told_not_started.as_ref() != Some(&why) {
-                    self.told_not_started = Some(why.clone());
+                if self.ends.not_started.as_ref() != Some(&why) {
+                    self.ends.not_started = Some(why.clone());
                     self.event(cx, Event::WorkerNotStarted { why });
                 }
                 self.worker = Process::Pausing(cx.now + RESTART_PAUSE);
@@ -305,18 +325,19 @@ impl Supervisor {
         match exit {
             WorkerExit::Farewell(_) => {
                 let is_left = had_it_in_hand && stop_failed && nobody_follows;
-                self.left_running = is_left.then(|| self.latest.exec.clone());
+                self.ends.left_running = is_left.then(|| self.latest.exec.clone());
             }
             WorkerExit::NotStarted(_) => self.told = self.told_before,
             // It is paused, and a daemon will find it.
             WorkerExit::Code(_) | WorkerExit::Signal(_) if self.leaving && self.is_paused() && self.runs_for_ever() => {
             }
             WorkerExit::Code(_) | WorkerExit::Signal(_) if had_it_in_hand => {
-                self.left_running = Some(self.latest.exec.clone());
+                self.ends.left_running = Some(self.latest.exec.clone());
                 // No votes are kept for what a primary was to stop: a pause that has come since changes nothing about that.
-                self.must_stop |= self.told == Role::Primary && self.role != Role::Primary;
+                self.ends.must_stop |= self.told == Role::Primary && self.role != Role::Primary;
                 // It may have been the only one to know of a lease from before the start of this daemon.
-                self.must_stop |= has_found && self.lease_until.is_none() && !self.is_paused() && !self.runs_by_force();
+                self.ends.must_stop |=
+                    has_found && self.lease_until.is_none() && !self.is_paused() && !self.runs_by_force();
             }
             WorkerExit::Code(_) | WorkerExit::Signal(_) => {}
         }
@@ -324,7 +345,7 @@ impl Supervisor {
 
     pub(super) fn start_worker(&mut self, cx: &mut Context<'_>) {
         let is_found = matches!(self.role, Role::Primary | Role::Secondary) && !self.leaving;
-        if let Some(exec) = self.left_running.clone().filter(|exec| !is_found || exec != self.program()) {
+        if let Some(exec) = self.ends.left_running.clone().filter(|exec| !is_found || exec != self.program()) {
             self.start_last_worker(cx, exec);
             return;
         }
@@ -344,19 +365,19 @@ impl Supervisor {
         self.worker = Process::Running(id);
         self.latest = Latest::new(cx.now, self.program().clone(), role == Role::Primary);
         self.note_alive(cx.now);
-        let stood_for = self.stood_for.as_deref().filter(|_| role == Role::Primary);
+        let stood_for = self.next.stood_for.as_deref().filter(|_| role == Role::Primary);
         let off = self.peers.fence.off().or(stood_for);
         let lease = (!self.is_legacy()).then(|| LeasePart {
-            grant: self.grant.take().filter(|_| role == Role::Primary),
-            keep_until: self.lease_until.filter(|_| role == Role::Primary || self.left_running.is_some()),
+            grant: self.next.grant.take().filter(|_| role == Role::Primary),
+            keep_until: self.lease_until.filter(|_| role == Role::Primary || self.ends.left_running.is_some()),
             promised: None,
-            force: core::mem::take(&mut self.force) && role == Role::Primary,
+            force: core::mem::take(&mut self.next.force) && role == Role::Primary,
             seed: cx.common.seed ^ id.0.wrapping_mul(SEED_STEP),
             pause: self.peers.pause().told(cx.now),
-            must_stop: self.must_stop,
+            must_stop: self.ends.must_stop,
             off: off.map(ToString::to_string),
-            in_force: self.their_voters.clone(),
-            highest: self.highest,
+            in_force: self.next.in_force.clone(),
+            highest: self.next.highest,
         });
         let replaces =
             self.originals.as_ref().filter(|_| role == Role::Primary).and_then(|originals| originals.lost.clone());
@@ -370,13 +391,13 @@ impl Supervisor {
     /// What a worker has left running would not be found by the worker that comes next, if any does. A secondary that is told to leave
     /// stops it, and does nothing else.
     pub(super) fn start_last_worker(&mut self, cx: &mut Context<'_>, exec: Program) {
-        if self.leaving && self.last_workers >= MAX_LAST_WORKERS {
+        if self.leaving && self.ends.last_workers >= MAX_LAST_WORKERS {
             self.event(cx, Event::MayStillRun);
-            self.stays = true;
+            self.ends.stays = true;
             self.worker = Process::None;
             return;
         }
-        self.last_workers += 1;
+        self.ends.last_workers += 1;
         self.latest = Latest::new(cx.now, exec.clone(), false);
         self.told_before = self.told;
         let id = WorkerId(cx.new_id());
@@ -403,15 +424,15 @@ impl Supervisor {
         // A lease does not wait for a worker that had lived for a while.
         let lived = cx.now.since(self.latest.began);
         let holds = self.lease_until.is_some_and(|until| cx.now < until);
-        self.ends_at_once = if lived < RESTART_PAUSE && !holds { self.ends_at_once.saturating_add(1) } else { 0 };
-        let doubled = 2_u32.saturating_pow(self.ends_at_once.saturating_sub(1));
+        self.ends.at_once = if lived < RESTART_PAUSE && !holds { self.ends.at_once.saturating_add(1) } else { 0 };
+        let doubled = 2_u32.saturating_pow(self.ends.at_once.saturating_sub(1));
         let pause = match lived < RESTART_PAUSE {
             _ if self.is_legacy() => RESTART_PAUSE,
             true => RESTART_PAUSE.min(self.settings.heartbeat_interval / RESTARTS_PER_HEARTBEAT) * doubled,
             false => Duration::ZERO,
         };
         // Nobody else stops what may run here, and another node may run it already.
-        let may_run = self.told == Role::Primary || self.must_stop;
+        let may_run = self.told == Role::Primary || self.ends.must_stop;
         let pause = pause.min(if may_run { RESTART_PAUSE } else { LONGEST_RESTART_PAUSE });
         self.worker = Process::Pausing(cx.now + pause);
     }

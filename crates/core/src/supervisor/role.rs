@@ -43,7 +43,7 @@ impl Supervisor {
 
     /// The resource runs here already, and its worker makes way for the next one.
     fn take_over_waiting(&mut self, cx: &mut Context<'_>, waiting: &Waiting) {
-        self.force = waiting.is_forced;
+        self.next.force = waiting.is_forced;
         // What was recorded of a pause may be over by now.
         self.lease_until = waiting.lease();
         (self.told, self.told_before) = (Role::Primary, Role::Primary);
@@ -71,7 +71,7 @@ impl Supervisor {
             self.complaints.clear();
         }
         if role != Role::Primary {
-            (self.grant, self.force) = (None, false);
+            (self.next.grant, self.next.force) = (None, false);
         }
         if role != Role::Secondary {
             self.primary = None;
@@ -106,10 +106,10 @@ impl Supervisor {
         self.turn = Turn::default();
         let goes_on = comes_back && self.is_paused();
         if goes_on && self.runs_for_ever() {
-            self.left_running = None;
+            self.ends.left_running = None;
         }
         self.on_hand_over_refused(cx, reason.to_string());
-        self.last_workers = 0;
+        self.ends.last_workers = 0;
         self.originals.iter_mut().for_each(|originals| originals.close_all(cx));
         match self.worker {
             Process::Running(id) | Process::Ending { id, .. } => {
@@ -117,7 +117,7 @@ impl Supervisor {
                 // get the vote of this node when that is back, and win with it.
                 let voters = self.voters_in_force().map_or(0, Voters::len);
                 if comes_back && !self.is_legacy() && is_pair(self.settings.nodes.len()) && is_pair(voters) {
-                    let highest = self.highest.max(self.peers.voter().map_or(0, Voter::highest));
+                    let highest = self.next.highest.max(self.peers.voter().map_or(0, Voter::highest));
                     cx.out.push(Action::Order { id, order: Order::LastWord { highest } });
                 }
                 self.end_last_worker(cx, id, reason, goes_on);
@@ -138,7 +138,7 @@ impl Supervisor {
             // It had left the configuration, and its worker has not ended yet.
             self.peers.set_leaving(false);
             let role = settings.role_on_start;
-            self.peers.reconfigure(cx.now, &settings, self.highest);
+            self.peers.reconfigure(cx.now, &settings, self.next.highest);
             self.settings = settings;
             self.give_role(cx, role, RoleReason::Start);
             return;
@@ -146,7 +146,7 @@ impl Supervisor {
         if settings == self.settings {
             return;
         }
-        self.peers.reconfigure(cx.now, &settings, self.highest);
+        self.peers.reconfigure(cx.now, &settings, self.next.highest);
         let runs = Some(self.program().clone()).filter(|_| self.role != Role::Init);
         let restart = runs.as_ref().is_some_and(|runs| *runs != settings.exec);
         let follows = self.follows_file(&settings);
@@ -220,8 +220,8 @@ impl Supervisor {
         if self.role == Role::Primary {
             return self.order(cx, Order::Force);
         }
-        self.force = true;
+        self.next.force = true;
         self.set_role(cx, Role::Primary, reason);
-        self.force = self.role == Role::Primary && self.running().is_none();
+        self.next.force = self.role == Role::Primary && self.running().is_none();
     }
 }

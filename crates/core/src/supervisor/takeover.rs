@@ -75,7 +75,7 @@ impl Supervisor {
         if self.why_stay_secondary(cx.now).is_some() {
             return self.order(cx, Order::StandDown);
         }
-        self.grant = Some(grant);
+        self.next.grant = Some(grant);
         let reason = self.why_won(cx.now);
         self.set_role(cx, Role::Primary, reason);
     }

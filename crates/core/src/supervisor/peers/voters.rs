@@ -76,10 +76,7 @@ impl Peers {
     fn before_a_change(&self, now: &Voters, new: &Voters, in_force: &[(String, u64)]) -> String {
         let unknown: Vec<&str> = now.iter().filter(|node| !self.is_known(node, (now, new), in_force)).collect();
         // It has read that file, or the next one, and takes it into force when its vote is free.
-        let has_file = |node: &str| {
-            let digests = [now.digest(), new.digest()];
-            node == self.me || self.connected().any(|peer| peer.node == node && digests.contains(&peer.voters))
-        };
+        let has_file = |node: &str| self.has_file(node, now) || self.has_file(node, new);
         let is_there = |node: &str| has_file(node) || in_force.iter().any(|(known, _)| known == node);
         let names = |is: &dyn Fn(&str) -> bool| unknown.iter().copied().filter(|node| is(node)).collect::<Vec<_>>();
         let (behind, away) = (names(&|node| is_there(node) && !has_file(node)), names(&|node| !is_there(node)));
@@ -141,13 +138,14 @@ impl Peers {
     /// How many of these voters have them in their files, or in force. One that stands alone with a node in its file has a typing error there, or is the
     /// first to have the new file: the others count on its vote by the voters of before.
     fn have_file(&self, voters: &Voters, in_force: &[(String, u64)]) -> usize {
-        let digest = voters.digest();
-        let has_it = |node: &&str| {
-            *node == self.me
-                || self.connected().any(|peer| peer.is_proven && peer.node == *node && peer.voters == digest)
-                || in_force.iter().any(|(known, theirs)| known == node && *theirs == digest)
-        };
-        voters.iter().filter(has_it).count()
+        let has_in_force = |node: &str| self.all_in_force(in_force).any(|known| known == (node, voters.digest()));
+        voters.iter().filter(|node| self.has_file(node, voters) || has_in_force(node)).count()
+    }
+
+    /// Whether a node has said that its file has these voters. This node has read its own.
+    fn has_file(&self, node: &str, voters: &Voters) -> bool {
+        node == self.me
+            || self.connected().any(|peer| peer.is_proven && peer.node == node && peer.voters == voters.digest())
     }
 
     /// How many of these voters are known to have them in force.

@@ -1,0 +1,31 @@
+//! What the next worker is told of the lease: what was won or ordered for it, and what the workers before it have heard. Decides nothing.
+
+use alloc::collections::BTreeMap;
+use alloc::string::String;
+
+use crate::config::Resource;
+use crate::lease::Grant;
+use crate::worker::report::LeaseReport;
+
+#[derive(Debug, Default)]
+pub(super) struct Next {
+    /// A lease that was won for it.
+    pub(super) grant: Option<Grant>,
+    /// An operator answers for it.
+    pub(super) force: bool,
+    /// A node whose vote the primary has had though it is away.
+    pub(super) stood_for: Option<String>,
+    /// The highest epoch that the workers have heard of.
+    pub(super) highest: u64,
+    /// The digests of the voters that the other nodes had in force when they were heard last.
+    pub(super) in_force: BTreeMap<String, u64>,
+}
+
+impl Next {
+    pub(super) fn on_report(&mut self, settings: &Resource, lease: &LeaseReport) {
+        self.highest = self.highest.max(lease.highest);
+        self.stood_for.clone_from(&lease.stands_for);
+        self.in_force.extend(lease.in_force.iter().filter(|(_, voters)| *voters != 0).cloned());
+        self.in_force.retain(|node, _| settings.nodes.contains(node));
+    }
+}
