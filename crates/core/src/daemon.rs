@@ -1,39 +1,40 @@
-//! The main daemon: what happens to it goes to whom it concerns, and what follows for a resource is decided by its [`Supervisor`].
+//! The main daemon: what happens to it goes to whom it concerns, and what follows for a resource is decided by its [`Supervisor`]. In the folder live
+//! those who hear callers (`requests.rs`, `nodes.rs`) and those who mind all resources at once (`reloads.rs`, `turns.rs`, `keeper.rs`, `leaving.rs`).
+//! None of them has an opinion about the role of a resource.
 //!
 //! [`Input`]s with the time go in, [`Action`]s come out: these two are the vocabulary between the daemon's decisions and its process.
 
 use alloc::collections::{BTreeMap, BTreeSet};
-use alloc::string::{String, ToString};
+use alloc::string::String;
 use alloc::vec::Vec;
-use core::net::IpAddr;
 
-use crate::config::{Config, Key};
+use crate::config::Config;
 use crate::event::Event;
 use crate::pause::PauseRecord;
 use crate::rate_limit::RateLimit;
 use crate::succession::{Found, Waiting};
 use crate::supervisor::{Common, Context, Supervisor, WorkerExit};
 use crate::time::{Duration, Instant};
-use crate::types::Role;
 use crate::ways::{self, Reporter, Ways};
-use crate::wire::nv::List;
-use crate::wire::reply::ReloadReply;
-use crate::wire::session::Answer;
 use crate::worker::to_daemon::ToDaemon;
 
 pub(crate) mod action;
 mod backlog;
 mod caller;
 mod changes;
+mod connections;
 pub(crate) mod ids;
 pub(crate) mod input;
 mod inquiries;
 mod keeper;
 mod known;
+mod leaving;
 mod nodes;
 mod operators;
 mod originals;
 pub(crate) mod pace;
+mod pass;
+mod pauses;
 mod reloads;
 mod requests;
 mod resources;
@@ -42,14 +43,16 @@ pub(crate) mod turns;
 
 pub use action::Action;
 pub use caller::{Caller, Operator};
+use connections::{Session, Trunk};
 pub use ids::{ConnId, TrunkId, WorkerId};
 pub use input::{Checked, Input};
 use keeper::Keeper;
+use leaving::STOPPING;
+pub use operators::MAX_ASKED;
+use pass::Pass;
+use pauses::WaitsForPause;
+use reloads::Reloads;
 use resources::Resources;
-
-/// Resources that one request on the network may be about. The status of one takes more than 300 bytes, so no more would fit into a
-/// message; and nobody shall keep the daemon busy with answers that cannot be sent.
-pub const MAX_ASKED: usize = 200;
 
 /// The main daemon.
 #[derive(Debug)]
@@ -91,42 +94,6 @@ pub struct Daemon {
     left_to_itself: Vec<String>,
 }
 
-/// A connection of protocol 1.
-#[derive(Debug)]
-struct Session {
-    resource: String,
-    /// The trunk that has been found to speak for its worker.
-    spoken_for_over: Option<ConnId>,
-}
-
-/// The main daemon of another node, as far as it speaks for workers there.
-#[derive(Debug)]
-struct Trunk {
-    node: String,
-    /// Where it calls from: it speaks for workers of that node.
-    from: IpAddr,
-    /// What it has proved to have: it speaks for resources with this key alone.
-    key: Option<Key>,
-    /// It has spoken, so it has the key.
-    is_proven: bool,
-    /// By the secret before, which is good only as long as another node may have no other.
-    by_former: bool,
-}
-
-/// An operator has paused resources, or resumed them, and waits to hear that this is known.
-#[derive(Debug)]
-struct WaitsForPause {
-    conn: ConnId,
-    names: Vec<String>,
-    until: Instant,
-}
-
-/// Operators who may wait at once. None of them waits for long.
-const MAX_WAITING_FOR_PAUSE: usize = 16;
-
-/// How many heartbeats an operator waits for a pause to be known by all: two to tell and to be answered, and those for one that is late.
-const PAUSE_BEATS: u32 = 4;
-
 /// What is spoken with other nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PeerProtocol {
@@ -136,34 +103,6 @@ pub enum PeerProtocol {
     /// heard as well.
     Legacy,
 }
-
-/// Why resources are ended at the end of the daemon.
-const LEAVES: &str = "hastmon is told to stop";
-/// At the end of the daemon so many resources are ended at once, and each that is done makes room for the next one. A thousand would take the processor
-/// from each other, and their leases would run out before they are stopped.
-const MAX_LEAVING: usize = 32;
-/// One more is, whatever becomes of those, after this time: some take minutes, which costs nothing.
-const LEAVE_STEP: Duration = Duration::from_millis(50);
-
-/// One reload at a time: what was read last is in force at the end, however long each takes.
-#[derive(Debug, Default)]
-struct Reloads {
-    under_way: bool,
-    /// Who waits to hear what comes of the one under way.
-    callers: Vec<ConnId>,
-    /// It was asked for again meanwhile, by these: the file may have changed since it was read.
-    next: Option<Vec<ConnId>>,
-}
-
-/// Callers that may wait for a reload to end. Administrators are few, and a file system that hangs must not use up the control socket.
-const MAX_RELOAD_CALLERS: usize = 16;
-
-/// What is said to who asks for a new configuration of a daemon that is about to end.
-const STOPPING: &str = "hastmon is stopping";
-
-/// A file that is read while it is written is often empty, and would stop everything.
-const NO_RESOURCE: &str =
-    "the file has no resource at all; to switch all of them off: hastmonctl role init all, or end hastmon";
 
 impl Daemon {
     /// A daemon that takes up `role_on_start` for each resource.
@@ -375,49 +314,6 @@ impl Daemon {
         pass.out.extend(told.map(|event| Action::Event(None, event)));
     }
 
-    fn on_stop(&mut self, pass: &mut Pass<'_>) {
-        pass.commanded(None, "stop hastmon", &"a signal");
-        self.stopping = true;
-        let Reloads { callers, next, .. } = core::mem::take(&mut self.reloads);
-        let refused = ReloadReply::Refused(STOPPING.to_string());
-        callers
-            .into_iter()
-            .chain(next.into_iter().flatten())
-            .for_each(|caller| pass.reply_to_reload(Some(caller), &refused));
-        let mut cx = Context { now: pass.now, common: &mut self.common, out: pass.out };
-        let others = self.resources.touch_all().filter(|supervisor| supervisor.role() != Role::Primary);
-        others.for_each(|supervisor| supervisor.leave(&mut cx, LEAVES, true));
-        self.leave_some(pass);
-    }
-
-    /// While this daemon ends: its primaries are ended, a few at once, so that those whose turn has not come yet keep their leases.
-    fn leave_some(&mut self, pass: &mut Pass<'_>) {
-        if !self.stopping {
-            return;
-        }
-        let is_primary = |supervisor: &&Supervisor| supervisor.role() == Role::Primary;
-        let under_way = self.resources.iter().filter(is_primary).filter(|supervisor| supervisor.is_leaving()).count();
-        let is_time = pass.now >= self.next_leaves;
-        let room = MAX_LEAVING.saturating_sub(under_way).max(usize::from(is_time));
-        let next: Vec<usize> = (0..)
-            .zip(self.resources.iter())
-            .filter(|(_, next)| !next.is_leaving())
-            .map(|(at, _)| at)
-            .take(room)
-            .collect();
-        if !next.is_empty() {
-            self.next_leaves = pass.now + LEAVE_STEP;
-        }
-        for at in next {
-            self.on(pass, at, |supervisor, cx| supervisor.leave(cx, LEAVES, true));
-        }
-    }
-
-    fn leaves_at(&self) -> Option<Instant> {
-        let waits = self.stopping && self.resources.iter().any(|supervisor| !supervisor.is_leaving());
-        waits.then_some(self.next_leaves)
-    }
-
     /// A vote that comes late is as bad as none: half of the shortest heartbeat is worth a word.
     fn note_lateness(&self, now: Instant, out: &mut Vec<Action>) {
         let late = self.next_deadline().map_or(Duration::ZERO, |deadline| now.since(deadline));
@@ -426,21 +322,6 @@ impl Daemon {
         }
         if self.resources.shortest_heartbeat().is_some_and(|heartbeat| late > heartbeat / 2) {
             out.push(Action::Event(None, Event::WokeLate { by: late }));
-        }
-    }
-
-    /// A resource that has left the configuration votes until nothing of it runs here.
-    fn forget_gone(&mut self, pass: &mut Pass<'_>) {
-        for mut gone in self.resources.settle() {
-            let mut cx = Context { now: pass.now, common: &mut self.common, out: pass.out };
-            gone.close_peers(&mut cx);
-            // What a reload has removed was told of then, and may have been stopped by hand since.
-            if self.stopping && gone.is_left_to_itself() {
-                self.left_to_itself.push(gone.settings().name.clone());
-            }
-            if !self.stopping {
-                gone.forget_pause(&mut cx);
-            }
         }
     }
 
@@ -469,15 +350,6 @@ impl Daemon {
         self.forget_gone(pass);
     }
 
-    /// Connections that were closed from here. The loss of a host closes one of each resource, so none may cost a look at all others.
-    fn forget_closed(&mut self, out: &[Action]) {
-        for action in out {
-            if let Action::Close(conn) = action {
-                self.sessions.remove(conn);
-            }
-        }
-    }
-
     /// When [`handle`](Self::handle) wants to be called with [`Input::Timer`] at the latest.
     pub fn next_deadline(&self) -> Option<Instant> {
         let waiting = self.waiting.iter().map(|waits| waits.until);
@@ -503,11 +375,6 @@ impl Daemon {
     /// For simulator and tests: as if the workers of other resources had all turns to be woken until then.
     pub fn crowd(&mut self, until: Instant) {
         while self.common.pace.may_tell(until) || self.common.pace.may_wake(until) {}
-    }
-
-    /// Who may speak for whom is to be looked at again.
-    fn distrust_trunks(&mut self) {
-        self.sessions.values_mut().for_each(|session| session.spoken_for_over = None);
     }
 
     fn of_worker<'a>(&'a mut self, pass: &'a mut Pass<'_>, id: WorkerId) -> Option<(&'a mut Supervisor, Context<'a>)> {
@@ -555,41 +422,6 @@ fn has_reporter(resources: &Resources, keeper: &Keeper, by: Reporter) -> bool {
     match by {
         Reporter::Worker(id) => resources.of_worker(id).is_some(),
         Reporter::Trunk(id) => keeper.trunks.is_up(id),
-    }
-}
-
-/// One call of [`Daemon::handle`].
-struct Pass<'a> {
-    now: Instant,
-    out: &'a mut Vec<Action>,
-}
-
-impl Pass<'_> {
-    fn refused(&mut self, caller: &impl ToString, why: String) {
-        self.out.push(Action::Event(None, Event::CallerRefused { caller: caller.to_string(), why }));
-    }
-
-    fn commanded(&mut self, resource: Option<&str>, command: &str, who: &impl ToString) {
-        let event = Event::Commanded { command: command.to_string(), who: who.to_string() };
-        self.out.push(Action::Event(resource.map(ToString::to_string), event));
-    }
-
-    /// The first message of another node is refused. `about`: what for, as the log has it in front of the reason.
-    fn refuse_hello(&mut self, conn: ConnId, caller: &impl ToString, about: &str, why: String) {
-        self.refused(caller, alloc::format!("{about}{why}"));
-        self.reply(conn, Answer::Refused { errmsg: why, priority: None }.encode());
-    }
-
-    fn reply(&mut self, conn: ConnId, message: List) {
-        self.out.push(Action::Reply { conn, message, keep: false });
-    }
-
-    fn reply_to_reload(&mut self, caller: Option<ConnId>, reply: &ReloadReply) {
-        caller.into_iter().for_each(|conn| self.reply(conn, reply.encode()));
-    }
-
-    fn close(&mut self, conn: ConnId) {
-        self.out.push(Action::Close(conn));
     }
 }
 

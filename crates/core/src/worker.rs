@@ -1,7 +1,8 @@
 //! One worker: the role of one resource on this node, with the queue of its hooks.
 //!
 //! [`Input`]s with the time go in, [`Action`]s come out: these two are the vocabulary between the worker's decisions and its process.
-//! What the roles decide stands in `primary.rs` and `secondary.rs`; a watchdog does as it is told (`obedience.rs`).
+//! What the roles decide stands in `primary.rs` and `secondary.rs`, the lease and the other nodes in `members.rs`. A watchdog does as it is told
+//! (`obedience.rs`), and no worker chooses its role: that is the main daemon's.
 
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;

@@ -4,8 +4,8 @@ use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use super::{Daemon, MAX_NAMES, Pass, PeerProtocol, Trunk};
-use crate::config::{Config, Key, Resource};
+use super::{Daemon, MAX_NAMES, Pass, PeerProtocol};
+use crate::config::{Config, Resource};
 use crate::daemon::resources::Resources;
 use crate::pause::PauseRecord;
 use crate::supervisor::{Context, Supervisor};
@@ -121,23 +121,6 @@ impl Daemon {
         // Whoever changes the configuration wants to hear again what is wrong with it.
         self.unknown.clear();
         changes
-    }
-
-    /// Trunks whose keys or addresses are in no settings any more, of this node and of others.
-    pub(super) fn close_outdated_trunks(&mut self, pass: &mut Pass<'_>) {
-        self.keeper.trunks.on_reload(&self.resources, pass.out);
-        self.distrust_trunks();
-        let is_good = |key: &Option<Key>, trunk: &Trunk| {
-            let is_same = Key::is_same(key.as_ref(), trunk.key.as_ref());
-            is_same && (!trunk.by_former || key.as_ref().is_some_and(|key| key.former.is_some()))
-        };
-        self.trunks.retain(|conn, trunk| {
-            let is_known = self.resources.iter().any(|supervisor| is_good(&supervisor.settings().key, trunk));
-            if !is_known {
-                pass.close(*conn);
-            }
-            is_known
-        });
     }
 
     /// What was paused and runs on, and has left the configuration while there was no daemon, is ended.

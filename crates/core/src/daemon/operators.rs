@@ -1,26 +1,26 @@
-//! What operators ask for: roles, the status, pauses and switchovers.
+//! What operators ask for: roles, the status and switchovers.
 
 use alloc::collections::BTreeSet;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
 use super::caller::Proof;
-use super::{
-    Caller, ConnId, Daemon, MAX_ASKED, MAX_WAITING_FOR_PAUSE, PAUSE_BEATS, Pass, PeerProtocol, STOPPING, WaitsForPause,
-    has_reporter,
-};
+use super::{Caller, ConnId, Daemon, Pass, STOPPING, has_reporter};
 use crate::config::{Address, Resource};
 use crate::event::RoleReason;
-use crate::pause::Paused;
 use crate::supervisor::Supervisor;
 use crate::time::Instant;
 use crate::types::{ErrorCode, Role};
 use crate::wire::detail::LostWay;
 use crate::wire::reply::{
-    Entry, PauseReply, RemoteStatus, Reply, ResourceStatus, RoleReply, StatusReply, SwitchoverReply, WorkerStatus,
+    Entry, RemoteStatus, Reply, ResourceStatus, RoleReply, StatusReply, SwitchoverReply, WorkerStatus,
 };
 use crate::wire::request::ALL_RESOURCES;
 use crate::worker::report::RemoteReport;
+
+/// Resources that one request on the network may be about. The status of one takes more than 300 bytes, so no more would fit into a
+/// message; and nobody shall keep the daemon busy with answers that cannot be sent.
+pub const MAX_ASKED: usize = 200;
 
 impl Daemon {
     pub(super) fn on_set_role(
@@ -230,68 +230,5 @@ impl Daemon {
         let Resource { name: resource, nodes, .. } = supervisor.settings();
         let is_node = nodes.iter().any(|node| node == name);
         is_node.then(|| alloc::format!(", but a node of that name: hastmonctl switchover {resource} {name}"))
-    }
-
-    /// An operator pauses resources, or resumes them.
-    pub(super) fn on_pause(
-        &mut self,
-        pass: &mut Pass<'_>,
-        conn: ConnId,
-        proof: &Proof,
-        names: &[String],
-        paused: Option<&Paused>,
-    ) {
-        let refuse = |pass: &mut Pass<'_>, why: &str| {
-            let entries = Vec::from([Err(why.to_string())]);
-            pass.reply(conn, PauseReply { entries }.encode());
-        };
-        if self.stopping {
-            return refuse(pass, STOPPING);
-        }
-        if self.peers == PeerProtocol::Legacy {
-            return refuse(
-                pass,
-                "among hastmon 0.3 (--legacy-peers) there is no lease, and without one a pause would not hold",
-            );
-        }
-        if self.waiting.len() >= MAX_WAITING_FOR_PAUSE {
-            return refuse(pass, "too many wait already for a pause to be known");
-        }
-        let Some(selected) = self.select(pass, conn, proof, names) else { return };
-        // The node that gives it up would have stopped it, and the other one would not start it.
-        let mut found = selected.iter().filter_map(|(name, at)| Some((name, self.resources.get((*at)?)?)));
-        if let Some((name, _)) = found.find(|(_, supervisor)| paused.is_some() && supervisor.is_switching(pass.now)) {
-            let why = alloc::format!("{name} is being switched over; pause it when it runs again");
-            return refuse(pass, &why);
-        }
-        let mut until = pass.now;
-        let mut known = Vec::new();
-        let command = if paused.is_some() { "pause" } else { "resume" };
-        for (name, at) in selected {
-            if let Some((at, supervisor)) = at.and_then(|at| Some((at, self.resources.get(at)?))) {
-                let settings = supervisor.settings();
-                until = until.max(pass.now + settings.heartbeat_interval * PAUSE_BEATS + settings.timeout);
-                pass.commanded(Some(&name), command, &proof.caller);
-                self.on(pass, at, |supervisor, cx| supervisor.change_pause(cx, paused.cloned()));
-            }
-            known.push(name);
-        }
-        self.waiting.push(WaitsForPause { conn, names: known, until });
-    }
-
-    /// Tells operators what has become of a pause.
-    pub(super) fn answer_waiting(&mut self, pass: &mut Pass<'_>) {
-        for waits in core::mem::take(&mut self.waiting) {
-            let is_last = pass.now >= waits.until || self.stopping;
-            let answer = |name: &String| match self.find(name) {
-                None => Some(Err(alloc::format!("there is no resource {name} on this node"))),
-                Some((_, supervisor)) => supervisor.pause_answer(pass.now, is_last),
-            };
-            let answers: Vec<_> = waits.names.iter().map(answer).collect();
-            match answers.into_iter().collect() {
-                Some(entries) => pass.reply(waits.conn, PauseReply { entries }.encode()),
-                None => self.waiting.push(waits),
-            }
-        }
     }
 }

@@ -3,13 +3,36 @@
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
-use super::{Action, ConnId, Daemon, MAX_RELOAD_CALLERS, NO_RESOURCE, Pass, PeerProtocol, Reloads, STOPPING};
+use super::{Action, ConnId, Daemon, Pass, PeerProtocol, STOPPING};
 use crate::config::Config;
 use crate::event::Event;
 use crate::lease::Voters;
 use crate::wire::reply::ReloadReply;
 
+/// Callers that may wait for a reload to end. Administrators are few, and a file system that hangs must not use up the control socket.
+pub(super) const MAX_RELOAD_CALLERS: usize = 16;
+/// A file that is read while it is written is often empty, and would stop everything.
+const NO_RESOURCE: &str =
+    "the file has no resource at all; to switch all of them off: hastmonctl role init all, or end hastmon";
+
+/// One reload at a time: what was read last is in force at the end, however long each takes.
+#[derive(Debug, Default)]
+pub(super) struct Reloads {
+    under_way: bool,
+    /// Who waits to hear what comes of the one under way.
+    callers: Vec<ConnId>,
+    /// It was asked for again meanwhile, by these: the file may have changed since it was read.
+    next: Option<Vec<ConnId>>,
+}
+
 impl Daemon {
+    /// The daemon stops: nobody waits for a reload any more.
+    pub(super) fn refuse_reloads(&mut self, pass: &mut Pass<'_>) {
+        let waiting = self.reloads.next.take();
+        self.reloads.callers.extend(waiting.into_iter().flatten());
+        self.on_reload_over(pass, &ReloadReply::Refused(STOPPING.to_string()));
+    }
+
     pub(super) fn on_reload_asked(&mut self, pass: &mut Pass<'_>, caller: Option<ConnId>) {
         let waiting = self.reloads.callers.len() + self.reloads.next.as_ref().map_or(0, Vec::len);
         if self.stopping || waiting >= MAX_RELOAD_CALLERS {

@@ -1,5 +1,6 @@
 //! Who may ask the main daemon for what, and what is answered. Node `a` with the remotes 10.0.0.2 and 10.0.0.3 and the friend 10.0.0.9.
 
+use super::reloads::MAX_RELOAD_CALLERS;
 use super::*;
 use crate::config::Algorithm;
 use crate::supervisor::WorkerExit;

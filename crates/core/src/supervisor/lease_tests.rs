@@ -1,6 +1,7 @@
 //! The daemon's side of one resource with the lease.
 
-use super::process::{LONGEST_START, end_budget};
+use super::liveness::LONGEST_START;
+use super::process::end_budget;
 use super::*;
 use crate::event::GiveUp;
 use crate::lease::Grant;

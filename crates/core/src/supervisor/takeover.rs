@@ -4,7 +4,7 @@ use alloc::string::String;
 
 use super::context::Context;
 use super::peers::Word;
-use super::{Process, Supervisor, Wish};
+use super::{Process, Supervisor};
 use crate::daemon::ids::WorkerId;
 use crate::event::{Event, StaysSecondary};
 use crate::lease::Grant;
@@ -12,6 +12,25 @@ use crate::time::{Duration, Instant};
 use crate::timing::complaints_needed;
 use crate::types::Role;
 use crate::worker::order::Order;
+
+/// What a node makes of the silence of primaries, or among originals of the complaints: what it does, and what it says of that.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Wish {
+    /// Only a secondary takes over.
+    NotSecondary,
+    /// An operator has to tell it (`auto_takeover off`).
+    Manual,
+    /// Among originals: so many more complaints within the interval.
+    Needs(u32),
+    /// With the lease: so much more silence.
+    Listens(Duration),
+    /// There is enough of it, but something else keeps it.
+    Stays(StaysSecondary),
+    /// It takes over when it has its turn.
+    WaitsForTurn,
+    /// It takes over: with the lease, it stands for it.
+    Stands,
+}
 
 impl Supervisor {
     /// A watchdog complains. **Among originals the decision to take over is made here**: a secondary without a connection from a primary that has

@@ -1,5 +1,6 @@
 //! The main daemon's side of one resource on a virtual clock: heartbeat 1 s, complaint_count 3, timeout 2 s, priority 100.
 
+use super::ends::RESTART_PAUSE;
 use super::*;
 use crate::daemon::Input;
 use crate::event::{GiveUp, StaysSecondary, WorkerNext};

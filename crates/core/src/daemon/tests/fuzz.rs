@@ -14,9 +14,12 @@ use crate::supervisor::MAX_HALF_OPEN;
 use crate::testing::{DaemonBench, config_of};
 use crate::time::Duration;
 use crate::types::{Role, State};
+use crate::wire::nv::List;
 use crate::wire::request::{Request, Via};
+use crate::wire::session::Answer;
 use crate::worker::Farewell;
 use alloc::boxed::Box;
+use alloc::string::ToString;
 use proptest::prelude::*;
 
 #[derive(Clone, Debug)]

@@ -1,0 +1,73 @@
+//! The end of the daemon, and of resources that have left the configuration: decides how many are ended at once, and forgets those that are gone.
+
+use alloc::vec::Vec;
+
+use super::{Daemon, Pass};
+use crate::supervisor::{Context, Supervisor};
+use crate::time::{Duration, Instant};
+use crate::types::Role;
+
+/// What is said to who asks for a new configuration of a daemon that is about to end.
+pub(super) const STOPPING: &str = "hastmon is stopping";
+/// Why resources are ended at the end of the daemon.
+const LEAVES: &str = "hastmon is told to stop";
+/// At the end of the daemon so many resources are ended at once, and each that is done makes room for the next one. A thousand would take the processor
+/// from each other, and their leases would run out before they are stopped.
+const MAX_LEAVING: usize = 32;
+/// One more is, whatever becomes of those, after this time: some take minutes, which costs nothing.
+const LEAVE_STEP: Duration = Duration::from_millis(50);
+
+impl Daemon {
+    pub(super) fn on_stop(&mut self, pass: &mut Pass<'_>) {
+        pass.commanded(None, "stop hastmon", &"a signal");
+        self.stopping = true;
+        self.refuse_reloads(pass);
+        let mut cx = Context { now: pass.now, common: &mut self.common, out: pass.out };
+        let others = self.resources.touch_all().filter(|supervisor| supervisor.role() != Role::Primary);
+        others.for_each(|supervisor| supervisor.leave(&mut cx, LEAVES, true));
+        self.leave_some(pass);
+    }
+
+    /// While this daemon ends: its primaries are ended, a few at once, so that those whose turn has not come yet keep their leases.
+    pub(super) fn leave_some(&mut self, pass: &mut Pass<'_>) {
+        if !self.stopping {
+            return;
+        }
+        let is_primary = |supervisor: &&Supervisor| supervisor.role() == Role::Primary;
+        let under_way = self.resources.iter().filter(is_primary).filter(|supervisor| supervisor.is_leaving()).count();
+        let is_time = pass.now >= self.next_leaves;
+        let room = MAX_LEAVING.saturating_sub(under_way).max(usize::from(is_time));
+        let next: Vec<usize> = (0..)
+            .zip(self.resources.iter())
+            .filter(|(_, next)| !next.is_leaving())
+            .map(|(at, _)| at)
+            .take(room)
+            .collect();
+        if !next.is_empty() {
+            self.next_leaves = pass.now + LEAVE_STEP;
+        }
+        for at in next {
+            self.on(pass, at, |supervisor, cx| supervisor.leave(cx, LEAVES, true));
+        }
+    }
+
+    pub(super) fn leaves_at(&self) -> Option<Instant> {
+        let waits = self.stopping && self.resources.iter().any(|supervisor| !supervisor.is_leaving());
+        waits.then_some(self.next_leaves)
+    }
+
+    /// A resource that has left the configuration votes until nothing of it runs here.
+    pub(super) fn forget_gone(&mut self, pass: &mut Pass<'_>) {
+        for mut gone in self.resources.settle() {
+            let mut cx = Context { now: pass.now, common: &mut self.common, out: pass.out };
+            gone.close_peers(&mut cx);
+            // What a reload has removed was told of then, and may have been stopped by hand since.
+            if self.stopping && gone.is_left_to_itself() {
+                self.left_to_itself.push(gone.settings().name.clone());
+            }
+            if !self.stopping {
+                gone.forget_pause(&mut cx);
+            }
+        }
+    }
+}

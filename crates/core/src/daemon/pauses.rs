@@ -1,0 +1,89 @@
+//! Operators who pause resources or resume them: decides whether they may, and when they are answered.
+
+use alloc::string::{String, ToString};
+use alloc::vec::Vec;
+
+use super::caller::Proof;
+use super::{ConnId, Daemon, Pass, PeerProtocol, STOPPING};
+use crate::pause::Paused;
+use crate::time::Instant;
+use crate::wire::reply::PauseReply;
+
+/// An operator has paused resources, or resumed them, and waits to hear that this is known.
+#[derive(Debug)]
+pub(super) struct WaitsForPause {
+    conn: ConnId,
+    names: Vec<String>,
+    pub(super) until: Instant,
+}
+
+/// Operators who may wait at once. None of them waits for long.
+const MAX_WAITING_FOR_PAUSE: usize = 16;
+
+/// How many heartbeats an operator waits for a pause to be known by all: two to tell and to be answered, and those for one that is late.
+const PAUSE_BEATS: u32 = 4;
+
+impl Daemon {
+    /// An operator pauses resources, or resumes them.
+    pub(super) fn on_pause(
+        &mut self,
+        pass: &mut Pass<'_>,
+        conn: ConnId,
+        proof: &Proof,
+        names: &[String],
+        paused: Option<&Paused>,
+    ) {
+        let refuse = |pass: &mut Pass<'_>, why: &str| {
+            let entries = Vec::from([Err(why.to_string())]);
+            pass.reply(conn, PauseReply { entries }.encode());
+        };
+        if self.stopping {
+            return refuse(pass, STOPPING);
+        }
+        if self.peers == PeerProtocol::Legacy {
+            return refuse(
+                pass,
+                "among hastmon 0.3 (--legacy-peers) there is no lease, and without one a pause would not hold",
+            );
+        }
+        if self.waiting.len() >= MAX_WAITING_FOR_PAUSE {
+            return refuse(pass, "too many wait already for a pause to be known");
+        }
+        let Some(selected) = self.select(pass, conn, proof, names) else { return };
+        // The node that gives it up would have stopped it, and the other one would not start it.
+        let mut found = selected.iter().filter_map(|(name, at)| Some((name, self.resources.get((*at)?)?)));
+        if let Some((name, _)) = found.find(|(_, supervisor)| paused.is_some() && supervisor.is_switching(pass.now)) {
+            let why = alloc::format!("{name} is being switched over; pause it when it runs again");
+            return refuse(pass, &why);
+        }
+        let mut until = pass.now;
+        let mut known = Vec::new();
+        let command = if paused.is_some() { "pause" } else { "resume" };
+        for (name, at) in selected {
+            if let Some((at, supervisor)) = at.and_then(|at| Some((at, self.resources.get(at)?))) {
+                let settings = supervisor.settings();
+                until = until.max(pass.now + settings.heartbeat_interval * PAUSE_BEATS + settings.timeout);
+                pass.commanded(Some(&name), command, &proof.caller);
+                self.on(pass, at, |supervisor, cx| supervisor.change_pause(cx, paused.cloned()));
+            }
+            known.push(name);
+        }
+        self.waiting.push(WaitsForPause { conn, names: known, until });
+    }
+
+    /// Tells operators what has become of a pause.
+    pub(super) fn answer_waiting(&mut self, pass: &mut Pass<'_>) {
+        for waits in core::mem::take(&mut self.waiting) {
+            let is_last = pass.now >= waits.until || self.stopping;
+            let answer = |name: &String| match self.find(name) {
+                None => Some(Err(alloc::format!("there is no resource {name} on this node"))),
+                Some((_, supervisor)) => supervisor.pause_answer(pass.now, is_last),
+            };
+            let answers: Vec<_> = waits.names.iter().map(answer).collect();
+            match answers.into_iter().collect() {
+                Some(entries) => pass.reply(waits.conn, PauseReply { entries }.encode()),
+                None => self.waiting.push(waits),
+            }
+        }
+    }
+}

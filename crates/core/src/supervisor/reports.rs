@@ -1,0 +1,93 @@
+//! What the worker says: each word goes to whom it concerns, and its last report answers those who ask.
+
+use alloc::string::String;
+
+use super::{Context, Supervisor};
+use crate::daemon::ids::WorkerId;
+use crate::failures::Failure;
+use crate::lease::FOR_EVER;
+use crate::time::Instant;
+use crate::types::{Role, State};
+use crate::worker::report::{LeaseReport, Report};
+use crate::worker::to_daemon::ToDaemon;
+
+impl Supervisor {
+    /// What the worker reported last; nothing in the role init.
+    pub fn report(&self) -> Option<&Report> {
+        self.report.as_ref().filter(|_| self.role != Role::Init)
+    }
+
+    /// What the worker has said last of the lease and of the other nodes.
+    pub(crate) fn lease_report(&self) -> Option<&LeaseReport> {
+        self.report()?.lease.as_ref()
+    }
+
+    /// Whether this node is primary and runs the resource, as its worker said last.
+    pub(crate) fn runs_here(&self) -> bool {
+        self.role == Role::Primary && self.report.as_ref().is_some_and(|report| report.state == State::Run)
+    }
+
+    /// Whether the worker holds the lease, by votes or by the word of an operator.
+    pub fn holds_lease(&self, now: Instant) -> bool {
+        let lease = self.report.as_ref().and_then(|report| report.lease.as_ref());
+        lease.is_some_and(|lease| lease.is_forced || lease.until.is_some_and(|until| now < until))
+    }
+
+    /// Calls of the script that have failed and still matter: of the worker that runs, and those for which the one before has given up.
+    pub(crate) fn failures(&self, now: Instant) -> impl Iterator<Item = &Failure> {
+        let latest = self.report().map_or(&[][..], |report| &report.failures);
+        let matters = move |old: &&Failure| self.holds_off(now).is_some() && !latest.contains(old);
+        self.ends.gave_up_over.iter().filter(matters).chain(latest)
+    }
+
+    /// What is wrong around parts that work, as they say themselves.
+    pub(crate) fn troubles_of_parts(&self, now: Instant) -> impl Iterator<Item = &str> {
+        self.failures(now).flat_map(Failure::troubles).map(String::as_str)
+    }
+
+    /// Its worker has said something that concerns this resource alone. Whether it may rest is for the keeper to say.
+    pub(crate) fn hear_worker(&mut self, cx: &mut Context<'_>, id: WorkerId, said: ToDaemon) {
+        match said {
+            ToDaemon::Report(report) => self.on_report(cx, *report),
+            ToDaemon::Ask(ask) => self.on_asked(cx, id, &ask),
+            ToDaemon::Release(release) => self.on_release_here(cx, &release),
+            ToDaemon::Won(grant) => self.on_won(cx, id, grant),
+            ToDaemon::PauseHeard(pause) => self.on_pause_heard(cx, pause),
+            ToDaemon::PrimaryGone(link) => self.on_primary_gone(cx.now, Some(link)),
+            ToDaemon::Complained => self.count_complaint(cx),
+            ToDaemon::Alive => self.on_alive(cx),
+            ToDaemon::HandOverRefused(_) | ToDaemon::MayRest(_) | ToDaemon::Woke => {}
+        }
+    }
+
+    /// News from the worker: what `status` shall say.
+    fn on_report(&mut self, cx: &mut Context<'_>, report: Report) {
+        // One that is told to end renews it until the resource is stopped.
+        if let Some(lease) = report.lease.as_ref().filter(|_| self.role == Role::Primary || self.latest.acts_as_primary)
+        {
+            self.lease_until = lease.runs_until.or(self.lease_until.filter(|until| *until != FOR_EVER));
+        }
+        if report.state == State::Stopped && !self.latest.acts_as_primary {
+            // A worker that dies gives nothing back. The next primary here would take that lease for its own, and give up because it is over.
+            self.lease_until = None;
+        }
+        if let Some(lease) = &report.lease {
+            self.peers.mind_voters(cx, &self.settings, lease);
+            self.notice.on_report(lease);
+            self.watch_answers(cx.now, lease);
+            self.next.on_report(&self.settings, lease);
+            self.peers.fence.note_report(cx.now, &self.settings, &lease.others);
+        }
+        let holds = report.lease.as_ref().is_some_and(|lease| lease.until.is_some_and(|until| cx.now < until));
+        let is_settled = report.state == State::Stopped || (self.role == Role::Primary && holds);
+        self.ends.must_stop = report.state == State::Failed || (self.ends.must_stop && !is_settled);
+        self.report = Some(report);
+        self.note_missed(cx.now);
+        self.mind_silence(cx);
+        self.mind_fence(cx);
+        self.record_pause(cx);
+        self.give_back_kept(cx);
+        self.ends.not_started = None;
+        self.on_word(cx);
+    }
+}
