@@ -1,36 +1,37 @@
-//! The main daemon's side of one resource: its role, the life of its worker, the handshakes of primaries, and the decision to take over: with the
-//! lease in `notice.rs`, among originals by the complaints (`Supervisor::on_complaint`).
+//! The main daemon's side of one resource: its state, and what is due when. In the folder each file decides one thing: the role (`role.rs`, `turn.rs`), a
+//! takeover (`notice.rs`, `takeover.rs`), complaints (`watchdog.rs`), the life of the worker (`process.rs`), the vote of this node (`peers.rs`). No hook
+//! is run and no lease is held here: those are the worker's.
 
-use alloc::collections::BTreeMap;
-use alloc::string::{String, ToString};
-use alloc::vec::Vec;
+use alloc::boxed::Box;
+use alloc::string::String;
 
 use crate::complaints::Complaints;
 use crate::config::{Program, Resource};
 use crate::daemon::action::Action;
 use crate::daemon::ids::{ConnId, WorkerId};
-use crate::event::{Event, RoleReason, StaysSecondary, WorkerFault};
-use crate::failures::Failure;
-use crate::lease::{FOR_EVER, Grant};
-use crate::time::{Duration, Instant, Told};
-use crate::types::{Role, State};
-use crate::wire::session::Refusal;
+use crate::event::{Event, RoleReason, WorkerFault};
+use crate::originals::primaries::Originals;
+use crate::time::Instant;
+use crate::types::Role;
 use crate::worker::order::Order;
-use crate::worker::report::{Farewell, LeaseReport, Report};
-use crate::worker::to_daemon::ToDaemon;
+use crate::worker::report::Report;
 
 pub(crate) mod context;
+mod ends;
 mod fencing;
-mod handshake;
 mod latest;
+mod liveness;
 mod missed;
+mod next;
 mod notice;
 mod nowhere;
+mod originals;
 mod others;
 mod parts;
 mod pausing;
 pub(crate) mod peers;
 mod process;
+mod reports;
 mod resting;
 mod role;
 mod secrets;
@@ -42,76 +43,30 @@ mod turn;
 mod watchdog;
 mod yielding;
 
+pub use crate::originals::primaries::MAX_HALF_OPEN;
 pub(crate) use context::{Common, Context};
-use handshake::{Handshake, Handshakes};
+use ends::Ends;
+pub use ends::WorkerExit;
 use latest::{Latest, Rests};
 use missed::Missed;
+use next::Next;
 use notice::Notice;
 use nowhere::Nowhere;
 use pausing::Notes;
 use peers::Peers;
+pub use process::MAX_LAST_WORKERS;
 use secrets::Secrets;
 use switchover::Switchover;
+pub(crate) use takeover::Wish;
 use turn::Turn;
 use yielding::Yielded;
-
-/// A primary's worker is not replaced for a shorter silence than this: on a busy machine every process is late at times.
-pub const MIN_REPLACE: Duration = Duration::from_millis(500);
-/// A worker that died is followed by a new one after this pause, so that one that dies at once does not burn the machine.
-pub const RESTART_PAUSE: Duration = Duration::from_secs(1);
-/// With the lease, the pause is this part of a heartbeat at most: what runs must be stopped before the lease of the worker that died is over.
-pub const RESTARTS_PER_HEARTBEAT: u32 = 4;
-/// Handshakes of one remote for one resource that may be half done: it needs one, and may have left some behind. Counted for each remote by
-/// itself, so that none can keep another out.
-pub const MAX_HALF_OPEN: usize = 8;
-/// A worker speaks at every heartbeat or second one, as long as it is awake. After so many without a word it is doubted,
-pub const SILENT_HEARTBEATS: u32 = 3;
-/// but not before this time: short heartbeats do not make machines faster.
-pub const MIN_SILENCE: Duration = Duration::from_secs(2);
-/// A primary's worker is told of polls at most so often within a heartbeat: it counts silence in heartbeats, and whoever polls all the time
-/// shall not keep it busy.
-pub const POLLS_TOLD_PER_HEARTBEAT: u32 = 4;
-/// At the end of the daemon, workers that are started to stop what a killed worker has left: after so many, somebody must look.
-pub const MAX_LAST_WORKERS: u32 = 3;
-
-/// What a node makes of the silence of primaries, or among originals of the complaints: what it does, and what it says of that.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Wish {
-    /// Only a secondary takes over.
-    NotSecondary,
-    /// An operator has to tell it (`auto_takeover off`).
-    Manual,
-    /// Among originals: so many more complaints within the interval.
-    Needs(u32),
-    /// With the lease: so much more silence.
-    Listens(Duration),
-    /// There is enough of it, but something else keeps it.
-    Stays(StaysSecondary),
-    /// It takes over when it has its turn.
-    WaitsForTurn,
-    /// It takes over: with the lease, it stands for it.
-    Stands,
-}
-
-/// How a worker process ended.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum WorkerExit {
-    /// It said farewell.
-    Farewell(Farewell),
-    /// It ended with this code, without a farewell.
-    Code(i32),
-    /// A signal ended it.
-    Signal(i32),
-    /// It could not be started.
-    NotStarted(String),
-}
 
 /// One resource, as the main daemon sees it.
 #[derive(Debug)]
 pub struct Supervisor {
     settings: Resource,
-    /// Originals are among the nodes: there is no lease.
-    legacy: bool,
+    /// Originals are among the nodes: there is no lease. That is decided where the resource is made.
+    originals: Option<Box<Originals>>,
     leaving: bool,
     /// It leaves because the daemon is being stopped.
     comes_back: bool,
@@ -125,8 +80,6 @@ pub struct Supervisor {
     /// Why the parts of the resource cannot work here, as was looked last.
     faulty: Option<String>,
     hold_off_until: Option<Instant>,
-    /// What the starts came to after which this node gave up, last.
-    gave_up_over: Vec<Failure>,
 
     worker: Process,
     latest: Latest,
@@ -135,32 +88,13 @@ pub struct Supervisor {
     told: Role,
     /// The role that it knew before.
     told_before: Role,
-    /// How many workers have ended at once, one after the other, while no lease ran.
-    ends_at_once: u32,
-    /// Why no worker could be started, as told.
-    told_not_started: Option<String>,
-    /// What the next worker gets: a lease that was won for it, or the word of an operator.
-    grant: Option<Grant>,
-    force: bool,
-    /// The last worker died, or could not stop what it had in hand, and that may still run: the script that can stop it.
-    left_running: Option<Program>,
-    /// Workers that were started for that since the resource is to leave.
-    last_workers: u32,
-    /// The resource may run here without a right to: a `stop` has failed, or a primary has died that was to stop it or that had no kept votes. Until it
-    /// is known that it does not run.
-    must_stop: bool,
-
+    ends: Ends,
+    next: Next,
     /// Until when the lease runs of which the primary's worker has told, unless it was given back.
     lease_until: Option<Instant>,
-    /// A node whose vote its primary has had though it is away.
-    stood_for: Option<String>,
-    /// The highest epoch that its workers have heard of.
-    highest: u64,
     /// The nodes that have connected by protocol 1, and the vote of this node.
     peers: Peers,
     secrets: Secrets,
-    /// The digests of the voters that the other nodes had in force when they were heard last.
-    their_voters: BTreeMap<String, u64>,
     /// The connection of the primary that this node hears, with the lease.
     primary: Option<ConnId>,
     /// What it has noticed of the end of a primary.
@@ -169,7 +103,6 @@ pub struct Supervisor {
     told_of_release: Option<Instant>,
     yielded: Yielded,
     complaints: Complaints,
-    handshakes: Handshakes,
 
     switchover: Option<Switchover>,
     /// It was handed over from here, and nobody has been heard to run it since: the way back is a part of that, whatever `auto_takeover` says.
@@ -180,8 +113,6 @@ pub struct Supervisor {
     /// Nodes that a primary has missed for long.
     missed: Missed,
     nowhere: Nowhere,
-    /// It was to end here, and could not be stopped.
-    stays: bool,
     /// What has run since before the pause, where the configuration has something else by now: nothing is stopped or started while it lasts.
     runs_before_pause: Option<Program>,
 }
@@ -206,7 +137,7 @@ impl Supervisor {
         Self {
             peers: Peers::new(settings.own_name(me)),
             settings,
-            legacy,
+            originals: legacy.then(Box::default),
             leaving: false,
             comes_back: false,
             role: Role::Init,
@@ -215,37 +146,26 @@ impl Supervisor {
             turn: Turn::default(),
             faulty: None,
             hold_off_until: None,
-            gave_up_over: Vec::new(),
             worker: Process::None,
             latest: Latest::new(now, Program::default(), false),
             report: None,
             told: Role::Init,
             told_before: Role::Init,
-            ends_at_once: 0,
-            told_not_started: None,
-            grant: None,
-            force: false,
-            left_running: None,
-            last_workers: 0,
-            must_stop: false,
+            ends: Ends::default(),
+            next: Next::default(),
             lease_until: None,
-            stood_for: None,
-            highest: 0,
             secrets: Secrets::default(),
-            their_voters: BTreeMap::new(),
             primary: None,
             notice: Notice::default(),
             told_of_release: None,
             yielded: Yielded::default(),
             complaints: Complaints::default(),
-            handshakes: Handshakes::default(),
             switchover: None,
             gave_away: false,
             wanted_by: None,
             notes: Notes::default(),
             missed: Missed::default(),
             nowhere: Nowhere::default(),
-            stays: false,
             runs_before_pause: None,
         }
     }
@@ -270,21 +190,6 @@ impl Supervisor {
         self.since.as_ref()
     }
 
-    /// What the worker reported last; nothing in the role init.
-    pub fn report(&self) -> Option<&Report> {
-        self.report.as_ref().filter(|_| self.role != Role::Init)
-    }
-
-    /// What the worker has said last of the lease and of the other nodes.
-    pub(crate) fn lease_report(&self) -> Option<&LeaseReport> {
-        self.report()?.lease.as_ref()
-    }
-
-    /// Whether this node is primary and runs the resource, as its worker said last.
-    pub(crate) fn runs_here(&self) -> bool {
-        self.role == Role::Primary && self.report.as_ref().is_some_and(|report| report.state == State::Run)
-    }
-
     /// The worker that runs, if any.
     pub const fn worker(&self) -> Option<WorkerId> {
         match self.worker {
@@ -293,37 +198,15 @@ impl Supervisor {
         }
     }
 
-    /// What is under way with the worker, when it is not simply running; in words.
-    pub(crate) fn worker_is(&self, now: Instant) -> Option<String> {
-        match &self.worker {
-            Process::None if self.role == Role::Init => None,
-            Process::None => Some("no worker runs".to_string()),
-            Process::Ending { .. } if self.leaving => Some(self.why_leaving().to_string()),
-            Process::Ending { .. } => Some("what the role before has begun is being ended".to_string()),
-            Process::Pausing(until) => {
-                let why = self.told_not_started.as_ref().map_or(String::new(), |why| alloc::format!(" ({why})"));
-                Some(alloc::format!("the worker is started in {}{why}", Told(until.since(now))))
-            }
-            Process::Running(_) if self.role != Role::Init && self.report.is_none() => {
-                Some("the worker has just been started and has not reported".to_string())
-            }
-            Process::Running(_) => {
-                let silent_for = self.stuck_for(now)?;
-                Some(alloc::format!("the worker has said nothing for {} s", silent_for.as_secs()))
-            }
-        }
+    /// The worker that runs and has not been told to end.
+    const fn running(&self) -> Option<WorkerId> {
+        if let Process::Running(id) = self.worker { Some(id) } else { None }
     }
 
     /// Complaints that count: a watchdog's own, or those heard.
     pub fn complaints(&self, now: Instant) -> u32 {
-        match (self.role, &self.report) {
-            (Role::Watchdog, Some(report)) if report.complained.is_empty() => report.complaints,
-            (Role::Watchdog, Some(report)) => {
-                let counts = |at: &&Instant| now.since(**at) <= self.settings.complaint_interval;
-                u32::try_from(report.complained.iter().filter(counts).count()).unwrap_or(u32::MAX)
-            }
-            _ => self.complaints.within(now, self.settings.complaint_interval),
-        }
+        let complaints = if self.role == Role::Watchdog { &self.latest.watch.complaints } else { &self.complaints };
+        complaints.within(now, self.settings.complaint_interval)
     }
 
     /// That it leaves, for a node that calls, or for an operator.
@@ -342,87 +225,12 @@ impl Supervisor {
 
     /// Nobody looks after it any more, and it may still run.
     pub(crate) const fn is_left_to_itself(&self) -> bool {
-        self.stays
+        self.ends.stays
     }
 
     /// The daemon stops, or the resource has left the configuration.
     pub(crate) const fn is_leaving(&self) -> bool {
         self.leaving
-    }
-
-    /// Calls of the script that have failed and still matter: of the worker that runs, and those for which the one before has given up.
-    pub(crate) fn failures(&self, now: Instant) -> impl Iterator<Item = &Failure> {
-        let latest = self.report().map_or(&[][..], |report| &report.failures);
-        let matters = move |old: &&Failure| self.holds_off(now).is_some() && !latest.contains(old);
-        self.gave_up_over.iter().filter(matters).chain(latest)
-    }
-
-    /// What is wrong around parts that work, as they say themselves.
-    pub(crate) fn troubles_of_parts(&self, now: Instant) -> impl Iterator<Item = &str> {
-        self.failures(now).flat_map(Failure::troubles).map(String::as_str)
-    }
-
-    /// Somebody on the network asks for the state: the primary is not isolated.
-    pub(crate) fn on_polled(&mut self, cx: &mut Context<'_>) {
-        let pause = self.settings.heartbeat_interval / POLLS_TOLD_PER_HEARTBEAT;
-        if self.latest.told_poll.is_some_and(|at| cx.now.since(at) < pause) {
-            return;
-        }
-        if let (Role::Primary, Process::Running(id)) = (self.role, &self.worker) {
-            self.latest.told_poll = Some(cx.now);
-            cx.out.push(Action::Order { id: *id, order: Order::Polled });
-        }
-    }
-
-    /// The worker has said something that concerns this resource alone. Whether it may rest is for the keeper to say.
-    pub(crate) fn hear_worker(&mut self, cx: &mut Context<'_>, id: WorkerId, said: ToDaemon) {
-        match said {
-            ToDaemon::Report(report) => self.on_report(cx, id, *report),
-            ToDaemon::Ask(ask) => self.on_asked(cx, id, &ask),
-            ToDaemon::Release(release) => self.on_release_here(cx, &release),
-            ToDaemon::Won(grant) => self.on_won(cx, id, grant),
-            ToDaemon::PauseHeard(pause) => self.on_pause_heard(cx, pause),
-            ToDaemon::PrimaryGone(link) => self.on_primary_gone(cx.now, link),
-            ToDaemon::Alive => self.on_alive(cx),
-            ToDaemon::HandOverRefused(_) | ToDaemon::MayRest(_) | ToDaemon::Woke => {}
-        }
-    }
-
-    /// News from the worker: what `status` shall say.
-    fn on_report(&mut self, cx: &mut Context<'_>, id: WorkerId, report: Report) {
-        if self.worker() == Some(id) {
-            // One that is told to end renews it until the resource is stopped.
-            if let Some(lease) =
-                report.lease.as_ref().filter(|_| self.role == Role::Primary || self.latest.acts_as_primary)
-            {
-                self.lease_until = lease.runs_until.or(self.lease_until.filter(|until| *until != FOR_EVER));
-            }
-            if report.state == State::Stopped && !self.latest.acts_as_primary {
-                // A worker that dies gives nothing back. The next primary here would take that lease for its own, and give up because it is over.
-                self.lease_until = None;
-            }
-            if let Some(lease) = &report.lease {
-                self.peers.mind_voters(cx, &self.settings, lease);
-                self.notice.on_report(lease);
-                self.highest = self.highest.max(lease.highest);
-                self.stood_for.clone_from(&lease.stands_for);
-                self.peers.fence.note_report(cx.now, &self.settings, &lease.others);
-            }
-            let holds = report.lease.as_ref().is_some_and(|lease| lease.until.is_some_and(|until| cx.now < until));
-            let is_settled = report.state == State::Stopped || (self.role == Role::Primary && holds);
-            self.must_stop = report.state == State::Failed || (self.must_stop && !is_settled);
-            let heard = report.lease.iter().flat_map(|lease| &lease.in_force).filter(|(_, voters)| *voters != 0);
-            self.their_voters.extend(heard.cloned());
-            self.their_voters.retain(|node, _| self.settings.nodes.contains(node));
-            self.report = Some(report);
-            self.note_missed(cx.now);
-            self.mind_silence(cx);
-            self.mind_fence(cx);
-            self.record_pause(cx);
-            self.give_back_kept(cx);
-            self.told_not_started = None;
-            self.on_word(cx);
-        }
     }
 
     pub(crate) fn next_deadline(&self) -> Option<Instant> {
@@ -431,17 +239,15 @@ impl Supervisor {
             Process::Ending { kill_at, .. } => kill_at,
             Process::None | Process::Running(_) => None,
         };
-        let stuck = (self.expects_reports() && !self.latest.told_stuck)
-            .then(|| self.latest.heard + self.worker_silence_limit());
         let primary = self.primary.and_then(|conn| self.peers.silent_at(&self.settings, conn));
         let peers = self.peers.next_deadline(&self.settings);
         let switchover = self.switchover.as_ref().map(Switchover::deadline);
-        let silence = self.hearing_worker().and_then(|_| self.latest.watch.deadline(&self.settings));
-        let pause = [self.peers.pause().ends(), self.notes.too_long_at, self.turn.deadline(), self.fence_deadline()];
-        let pause = pause.into_iter().chain([self.notice.look_at, self.missed.deadline(), self.nowhere.deadline()]);
-        let others =
-            [worker, stuck, self.replace_at(), primary, peers, switchover, silence].into_iter().chain(pause).flatten();
-        self.handshakes.half_open.iter().map(|half| half.until).chain(others).min()
+        let handshake = self.originals.as_deref().and_then(Originals::deadline);
+        let of_worker = [worker, self.stuck_at(), self.replace_at()];
+        let of_others = [primary, peers, handshake, self.notice.look_at, self.complains_at(), self.fence_deadline()];
+        let of_steps = [switchover, self.peers.pause().ends(), self.turn.deadline()];
+        let to_tell = [self.notes.too_long_at, self.missed.deadline(), self.nowhere.deadline()];
+        of_worker.into_iter().chain(of_others).chain(of_steps).chain(to_tell).flatten().min()
     }
 
     pub(crate) fn on_timer(&mut self, cx: &mut Context<'_>) {
@@ -454,27 +260,16 @@ impl Supervisor {
             }
             Process::None | Process::Running(_) | Process::Ending { .. } | Process::Pausing(_) => {}
         }
-        if !self.latest.told_stuck
-            && let Some(silent_for) = self.stuck_for(cx.now)
-        {
-            self.latest.told_stuck = true;
-            self.event(cx, Event::WorkerStuck { silent_for });
-        }
-        self.replace_silent_worker(cx);
+        self.mind_liveness(cx);
         self.mind_peers(cx);
+        self.mind_watch(cx);
         self.mind_pause(cx);
         self.mind_silence(cx);
         self.mind_fence(cx);
         self.mind_turn(cx.now);
         self.tell_missed(cx);
         self.mind_nowhere(cx);
-        let now = cx.now;
-        for half in self.handshakes.half_open.extract_if(.., |half| now >= half.until) {
-            match half.stage {
-                Handshake::Token(_) => cx.out.push(Action::Close(half.conn)),
-                Handshake::Waits { .. } => cx.refuse(half.conn, Refusal::Busy),
-            }
-        }
+        self.originals.iter_mut().for_each(|originals| originals.on_timer(cx));
     }
 
     /// No change of role is under way.
@@ -488,22 +283,7 @@ impl Supervisor {
 
     /// Tells the worker something, unless it is being started or ended.
     fn order(&self, cx: &mut Context<'_>, order: Order) {
-        if let Process::Running(id) = self.worker {
-            cx.out.push(Action::Order { id, order });
-        }
-    }
-}
-
-impl Supervisor {
-    /// Whether this resource runs without the lease.
-    pub(crate) const fn is_legacy(&self) -> bool {
-        self.legacy
-    }
-
-    /// Whether the worker holds the lease, by votes or by the word of an operator.
-    pub fn holds_lease(&self, now: Instant) -> bool {
-        let lease = self.report.as_ref().and_then(|report| report.lease.as_ref());
-        lease.is_some_and(|lease| lease.is_forced || lease.until.is_some_and(|until| now < until))
+        cx.out.extend(self.running().map(|id| Action::Order { id, order }));
     }
 }
 

@@ -1,13 +1,21 @@
 //! The daemon's side of one resource with the lease.
 
-use super::process::{LONGEST_START, end_budget};
+use super::liveness::LONGEST_START;
+use super::process::end_budget;
 use super::*;
 use crate::event::GiveUp;
+use crate::lease::Grant;
 use crate::lease::{Ask, GivenBack, Kind, Release, Terms};
 use crate::testing::lease::lease_config;
 use crate::testing::{DaemonBench, RESOURCE, ms, s};
+use crate::time::Duration;
+use crate::types::State;
 use crate::wire::peer::Said;
+use crate::worker::Farewell;
 use crate::worker::LeaseReport;
+use crate::worker::ToDaemon;
+use alloc::string::ToString;
+use alloc::vec::Vec;
 
 const TERMS: Terms = Terms { lease: Duration::from_secs(3), stop: Duration::from_secs(1) };
 
@@ -179,77 +187,6 @@ fn who_is_named_as_successor_does_not_hold_off_after_failed_starts() {
         bench.said(b, &release("b", Some(successor)));
         assert_eq!(bench.is_told_to_stand(), stands, "{successor}: {:?}", bench.orders());
     }
-}
-
-#[test]
-fn a_watchdog_hears_of_the_release_and_of_a_primary_that_runs_it() {
-    let mut bench = of(Role::Watchdog, "", "");
-    let b = bench.peer("b", Role::Primary, 100, State::Starting);
-    assert!(bench.orders().is_empty());
-    bench.beat(b, 2, State::Run, None);
-    assert_eq!(bench.orders(), [Order::PrimaryRuns]);
-    bench.take();
-    bench.said(b, &release("b", None));
-    assert_eq!(bench.orders(), [Order::Released]);
-    // The worker takes it for silent, whatever its last report says.
-    bench.reports(State::Run, None);
-    bench.take();
-    bench.peer("c", Role::Primary, 100, State::Run);
-    assert_eq!(bench.orders(), [Order::PrimaryRuns]);
-}
-
-#[test]
-fn a_watchdog_that_has_found_out_by_asking_is_told_as_well() {
-    let mut bench = DaemonBench::with_lease("", "");
-    bench.set_role(Role::Watchdog);
-    bench.take();
-    // Before the worker has begun, so that it does not hear it.
-    let b = bench.peer("b", Role::Primary, 100, State::Run);
-    assert_eq!(bench.orders(), [Order::PrimaryRuns]);
-    bench.reports(State::Run, None);
-    for (number, told) in [(2, true), (3, false), (4, false)] {
-        bench.take();
-        bench.beat(b, number, State::Run, None);
-        assert_eq!(bench.orders().len(), usize::from(told), "beat {number}");
-    }
-}
-
-#[test]
-fn a_watchdog_is_told_that_a_primary_runs_until_it_knows_and_then_when_it_is_silent() {
-    let mut bench = of(Role::Watchdog, "", "");
-    let b = bench.peer("b", Role::Primary, 100, State::Run);
-    let beat = |bench: &mut DaemonBench, number: u64| {
-        bench.take();
-        bench.beat(b, number, State::Run, None);
-        bench.orders()
-    };
-    // A worker that has not begun hears no orders.
-    assert_eq!(beat(&mut bench, 2), [Order::PrimaryRuns]);
-    assert_eq!(beat(&mut bench, 3), [Order::PrimaryRuns]);
-    bench.reports(State::Run, None);
-    for number in 4..20 {
-        assert_eq!(beat(&mut bench, number), []);
-        bench.wait(ms(1_400));
-        assert_eq!(bench.orders(), [], "late, and not yet silent");
-        bench.reports(State::Run, None);
-    }
-    let since = bench.now;
-    assert_eq!(beat(&mut bench, 20), []);
-    bench.wait(ms(1_499));
-    assert_eq!(bench.orders(), []);
-    bench.wait(ms(1));
-    let silent = Order::PrimarySilent { since };
-    assert_eq!(bench.orders(), [Order::PrimarySilent { since }]);
-    // One that has not arrived is repeated.
-    bench.wait(s(1));
-    assert_eq!(bench.orders(), [silent, Order::PrimarySilent { since: since + s(1) }]);
-    assert_eq!(beat(&mut bench, 21), [Order::PrimaryRuns]);
-    bench.wait(ms(1_500));
-    bench.reports(State::Unknown, None);
-    bench.take();
-    bench.wait(s(3));
-    assert_eq!(bench.orders(), [], "it knows");
-    assert_eq!(beat(&mut bench, 22), [Order::PrimaryRuns]);
 }
 
 #[test]

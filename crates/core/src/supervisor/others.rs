@@ -50,7 +50,7 @@ impl Supervisor {
 
     /// Whether it can keep what it promises with its vote.
     pub fn gives_votes(&self) -> bool {
-        self.legacy || self.peers.no_votes().is_none()
+        self.is_legacy() || self.peers.no_votes().is_none()
     }
 
     /// The nodes that have connected, and the vote of this node.
@@ -67,7 +67,7 @@ impl Supervisor {
     pub fn epoch(&self) -> Option<u64> {
         let held = self.lease_report().and_then(|lease| lease.epoch);
         let known = self.peers.voter().map(Voter::highest).filter(|epoch| *epoch > 0);
-        held.or(known).filter(|_| !self.legacy)
+        held.or(known).filter(|_| !self.is_legacy())
     }
 
     /// The nodes whose votes count here, as soon as the record of the vote has been looked for. Those of the configuration may come into force later.
@@ -86,7 +86,7 @@ impl Supervisor {
             Role::Init | Role::Watchdog => false,
         };
         if is_unknown && matches!(&found, Ok(Some(record)) if may_run(record)) {
-            self.must_stop = true;
+            self.ends.must_stop = true;
             self.order(cx, Order::MustStop);
         }
         self.peers.on_record_found(cx, &self.settings, found);
@@ -122,7 +122,7 @@ impl Supervisor {
 
     /// A node that has connected says something.
     pub(crate) fn on_said(&mut self, cx: &mut Context<'_>, conn: ConnId, said: Said) {
-        if self.legacy
+        if self.is_legacy()
             && self.role == Role::Primary
             && let Said::Beat { seq, ask: Some(ask), .. } = &said
         {
@@ -153,12 +153,7 @@ impl Supervisor {
                 self.on_freed(cx, Freed::Released, false);
             }
             News::Released { to_us, reserve } => {
-                if self.role == Role::Watchdog
-                    && let Process::Running(id) = self.worker
-                {
-                    self.latest.watch.on_released(cx.now);
-                    cx.out.push(Action::Order { id, order: Order::Released });
-                }
+                self.watch_release(cx);
                 if to_us {
                     // Whatever its own starts came to: the operator of a switchover wants it here.
                     self.hold_off_until = None;
@@ -180,9 +175,7 @@ impl Supervisor {
             News::Outranked { node, priority } => self.yield_to(cx, node, priority),
             News::Nothing => {}
         }
-        if self.legacy {
-            self.on_polled(cx);
-        }
+        self.on_polled(cx);
         self.mind_switchover(cx);
     }
 
@@ -203,33 +196,11 @@ impl Supervisor {
                 let from = self.peers.address(conn).map_or_else(|| node.to_string(), ToString::to_string);
                 cx.out.push(Action::Order { id, order: Order::ServedBy(Some(from)) });
             }
-            Role::Watchdog if state == State::Run => {
-                let reported = self.report.as_ref().map(|report| report.state);
-                if self.latest.watch.on_runs(cx.now, reported) {
-                    cx.out.push(Action::Order { id, order: Order::PrimaryRuns });
-                }
-            }
+            Role::Watchdog if state == State::Run => self.watch_primary(cx),
             Role::Primary if !holds && self.peers.expects_the_lease(conn) => {
                 self.yield_to(cx, node.to_string(), priority);
             }
             Role::Init | Role::Primary | Role::Secondary | Role::Watchdog => {}
-        }
-    }
-
-    /// The worker of a watchdog that takes the primary for heard.
-    pub(super) fn hearing_worker(&self) -> Option<WorkerId> {
-        let hears = self.report.as_ref().is_some_and(|report| report.state == State::Run);
-        match self.worker {
-            Process::Running(id) if self.role == Role::Watchdog && !self.legacy && hears => Some(id),
-            _ => None,
-        }
-    }
-
-    pub(super) fn tell_silence(&mut self, cx: &mut Context<'_>) {
-        if let Some(id) = self.hearing_worker()
-            && let Some(since) = self.latest.watch.tell_silence(cx.now, &self.settings)
-        {
-            cx.out.push(Action::Order { id, order: Order::PrimarySilent { since } });
         }
     }
 
@@ -247,7 +218,7 @@ impl Supervisor {
         if release.was_held || self.runs_for_ever() {
             self.lease_until = None;
             // It had won, and was told of another primary before it heard that its victory counts: the next worker must win anew.
-            self.grant.take_if(|grant| grant.epoch <= release.epoch);
+            self.next.grant.take_if(|grant| grant.epoch <= release.epoch);
         }
         self.peers.on_release(cx, &self.settings, release);
     }
@@ -263,7 +234,6 @@ impl Supervisor {
         self.peers.drop_silent(cx, &self.settings);
         self.peers.note_expired(cx, &self.settings);
         self.mind_primary(cx);
-        self.tell_silence(cx);
         self.mind_switchover(cx);
     }
 

@@ -1,13 +1,21 @@
 //! The main daemon's side of one resource on a virtual clock: heartbeat 1 s, complaint_count 3, timeout 2 s, priority 100.
 
+use super::ends::RESTART_PAUSE;
 use super::*;
 use crate::daemon::Input;
 use crate::event::{GiveUp, StaysSecondary, WorkerNext};
 use crate::testing::{B, C, DaemonBench, RESOURCE, WATCHDOG, address, config, config_of, ms, s};
+use crate::time::Duration;
+use crate::types::State;
 use crate::wire::session::Answer;
+use crate::wire::session::Refusal;
+use crate::worker::Farewell;
+use crate::worker::ToDaemon;
 use crate::worker::{LeaseReport, LinkId, RemoteReport};
 use alloc::boxed::Box;
+use alloc::string::ToString;
 use alloc::vec;
+use alloc::vec::Vec;
 
 const IS_INIT: &str = "Remote node acts as init for the resource and not as secondary.";
 const IS_WATCHDOG: &str = "Remote node acts as watchdog for the resource and not as secondary.";
@@ -36,9 +44,7 @@ fn report(bench: &mut DaemonBench, state: State) {
             state,
             attempts: 0,
             remotes,
-            complaints: 0,
             ended: 0,
-            complained: Vec::new(),
             lease: None,
             lateness: None,
             statuses: Vec::new(),
@@ -690,9 +696,7 @@ mod workers {
                 state: State::Run,
                 attempts: 9,
                 remotes: Vec::new(),
-                complaints: 0,
                 ended: 0,
-                complained: Vec::new(),
                 lease: None,
                 lateness: None,
                 statuses: Vec::new(),
