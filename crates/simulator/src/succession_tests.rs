@@ -85,3 +85,18 @@ fn the_lease_of_a_worker_that_died_long_ago_keeps_no_node_from_being_primary() {
         world.until(BEAT * 10, "it is back on a", |world| world.runs_on(A));
     }
 }
+
+#[test]
+fn all_daemons_may_be_away_for_the_lease_less_a_heartbeat_and_the_time_to_renew_it() {
+    for seed in 0..SEEDS {
+        let mut world = running(seed);
+        // At either of two heartbeats.
+        world.run_for(BEAT * u32::from(seed % 2 == 0));
+        for host in [A, B, W] {
+            world.apply(Fault::KillDaemon(host));
+            world.at(world.now() + BEAT * 3 / 2, Fault::StartDaemon(host));
+        }
+        world.run_for(BEAT * 10);
+        assert!(world.runs_on(A) && world.has_run_for(BEAT * 20), "seed {seed}");
+    }
+}

@@ -33,9 +33,6 @@ use crate::worker::order::Order;
 const GROUP_PARTS: u32 = 16;
 /// The same for what need not keep its place within the heartbeat: once, and then they are together.
 const STEP_PARTS: u32 = 2;
-/// A holder is told of its lease when half of what it knows of is over, and this part of a heartbeat earlier, so that it is not one later. With the
-/// usual lease of three heartbeats that is at every second one.
-const TELL_EARLY_PARTS: u32 = 4;
 /// A worker is asked for a sign of life after this time: nobody needs it before, because one that is to wake and does not is replaced.
 const SIGN_TIME: Duration = Duration::from_secs(20);
 /// In heartbeats, that is so many at least and at most.
@@ -75,8 +72,6 @@ struct Kept {
     votes: VecDeque<(Instant, usize)>,
     /// Until when its lease runs.
     until: Option<Instant>,
-    /// The same, as far as it knows.
-    told: Instant,
     check: Option<u64>,
     /// Heartbeats since `status` was called for it.
     unchecked: u32,
@@ -138,7 +133,6 @@ impl Keeper {
             unasked,
             votes: VecDeque::new(),
             until: None,
-            told: supervisor.lease_until().unwrap_or(cx.now),
             check: None,
             unchecked,
             late: 0,
@@ -186,11 +180,8 @@ impl Keeper {
             return;
         }
         let until = if is_off(Rule::CountFromAsking) { cx.now } else { began } + held.lease;
+        // The worker hears of each renewal: when this daemon dies, it has what it knows of to wait for the next one.
         kept.until = kept.until.max(Some(until));
-        if kept.told.since(began) >= held.lease / 2 + kept.heartbeat / TELL_EARLY_PARTS {
-            return;
-        }
-        kept.told = until;
         let lateness = kept.lateness.worst(cx.now, kept.heartbeat);
         let (lease, wake_at) = (Carried { epoch: held.ask.epoch, until }, wakes_at(until, kept.heartbeat, held.lease));
         resources.prolong_of(id).into_iter().for_each(|supervisor| supervisor.on_lease_kept(until, lateness));

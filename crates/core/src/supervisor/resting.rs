@@ -26,11 +26,6 @@ impl Supervisor {
         missing.map(|(node, _)| node).any(|node| self.peers.has_just_come(now, node, span))
     }
 
-    /// Until when the lease runs of which the primary's worker has told.
-    pub(crate) const fn lease_until(&self) -> Option<Instant> {
-        self.lease_until
-    }
-
     /// The worker has been told to rest, and says whether it does.
     pub(crate) fn on_rest(&mut self, now: Instant) {
         self.latest.rests = Rests::Asked;

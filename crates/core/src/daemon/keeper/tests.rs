@@ -160,7 +160,7 @@ fn at_each_heartbeat_the_votes_are_asked_for_and_status_is_called_and_the_worker
         assert!(bench.orders().is_empty(), "it sleeps");
         bench.take();
     }
-    assert_eq!(told, [2, 4, 6], "as late as it may");
+    assert_eq!(told, [1, 2, 3, 4, 5, 6]);
     assert!(bench.daemon.resources()[0].holds_lease(bench.now));
 }
 
