@@ -324,6 +324,7 @@ impl World {
                 | Action::Tell(ToDaemon::PauseHeard(_))
                 | Action::FenceMyself
                 | Action::Tell(ToDaemon::MayRest(_))
+                | Action::Tell(ToDaemon::Awaits(_))
                 | Action::Tell(ToDaemon::Alive)
                 | Action::Tell(ToDaemon::Woke)
                 | Action::Await(_)

@@ -68,7 +68,7 @@ impl Waiting {
     }
 
     /// Until when votes carry what runs.
-    pub(crate) fn lease(&self) -> Option<Instant> {
+    pub fn lease(&self) -> Option<Instant> {
         Some(self.until).filter(|_| !self.is_forced)
     }
 }

@@ -88,7 +88,10 @@ impl Beginner {
                 let next = self.assignment.succeed(&waiting);
                 kernel.tell(self.host, "beginner", || format!("finds a primary that waits: {next:?}"));
                 kernel.soon(holder, Happening::Successor(next));
-                self.has_taken_over |= next == Succession::GoesOn;
+                if next == Succession::GoesOn {
+                    self.has_taken_over = true;
+                    self.tell_daemon(kernel, FromWorker::Said(ToDaemon::Awaits(waiting.lease())));
+                }
             }
             kernel.after(LOOKS_EVERY, self.pid, Happening::Wake(0));
             return Next::Waits;

@@ -100,3 +100,20 @@ fn all_daemons_may_be_away_for_the_lease_less_a_heartbeat_and_the_time_to_renew_
         assert!(world.runs_on(A) && world.has_run_for(BEAT * 20), "seed {seed}");
     }
 }
+
+#[test]
+fn a_worker_that_waits_for_a_slow_start_of_the_one_before_is_not_taken_for_silent() {
+    for seed in 0..SEEDS {
+        let mut cluster = Cluster::three().with_lease();
+        cluster.start_timeout = BEAT * 20;
+        cluster.mood = Mood { start_takes: (BEAT * 10, BEAT * 10), ..Mood::good() };
+        let mut world = cluster.build(seed, Detail::Story);
+        world.until(BEAT * 9, "a starts it", |world| world.kernel.is_starting(A));
+        world.apply(Fault::KillDaemon(A));
+        world.run_for(BEAT / 10);
+        world.apply(Fault::StartDaemon(A));
+        world.run_for(BEAT * 25);
+        assert!(world.runs_on(A) && world.has_run_for(BEAT * 14), "seed {seed}");
+        assert!(!world.kernel.trace.show().contains("kills worker"), "seed {seed}");
+    }
+}

@@ -33,6 +33,12 @@ impl Supervisor {
         }
     }
 
+    /// The worker waits for the one before it, which keeps the lease meanwhile. At the end of that lease it has to speak for itself, as any.
+    pub(super) fn on_awaits(&mut self, now: Instant, until: Option<Instant>) {
+        self.lease_until = until;
+        self.expect_word(now);
+    }
+
     /// How long a worker has been silent that should speak at every heartbeat; `None` while that is no reason to doubt it.
     pub fn stuck_for(&self, now: Instant) -> Option<Duration> {
         let silent_for = now.since(self.latest.heard);

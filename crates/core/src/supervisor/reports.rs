@@ -49,6 +49,7 @@ impl Supervisor {
     pub(crate) fn hear_worker(&mut self, cx: &mut Context<'_>, id: WorkerId, said: ToDaemon) {
         match said {
             ToDaemon::Report(report) => self.on_report(cx, *report),
+            ToDaemon::Awaits(until) => self.on_awaits(cx.now, until),
             ToDaemon::Ask(ask) => self.on_asked(cx, id, &ask),
             ToDaemon::Release(release) => self.on_release_here(cx, &release),
             ToDaemon::Won(grant) => self.on_won(cx, id, grant),

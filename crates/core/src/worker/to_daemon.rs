@@ -10,12 +10,16 @@ use super::report::Report;
 use crate::lease::{Ask, Grant, Release};
 use crate::pause::Pause;
 use crate::rest::Duties;
+use crate::time::Instant;
 
 /// What a worker tells its main daemon.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ToDaemon {
     /// What it knows now, for `status` above all.
     Report(Box<Report>),
+    /// It has not begun: the primary of an earlier daemon ends a `start` or a `stop` first, and has renewed the lease until then. `None`: that one runs by
+    /// the word of an operator.
+    Awaits(Option<Instant>),
     /// It asks for the vote of this node.
     Ask(Ask),
     /// It gives the vote of this node back.

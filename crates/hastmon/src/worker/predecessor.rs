@@ -37,7 +37,11 @@ pub(super) async fn wait_for_predecessor(
                 if let Some(waiting) = succession::read(&setup.lock) {
                     let next = setup.assignment.succeed(&waiting);
                     succession::answer(&setup.lock, next, number);
-                    has_taken_over |= next == Succession::GoesOn;
+                    if next == Succession::GoesOn {
+                        has_taken_over = true;
+                        // It is said again at the next look.
+                        let _ = channel.try_send(&[FromWorker::Said(ToDaemon::Awaits(waiting.lease()))]);
+                    }
                     told.get_or_insert_with(clock::now);
                 }
                 if told.is_none_or(|at| clock::now().since(at) >= TELL_AGAIN) {

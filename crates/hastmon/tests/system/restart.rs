@@ -9,7 +9,7 @@ use rustix::process::Signal;
 
 use crate::support::lab::{Lab, Plan, run};
 use crate::support::process;
-use crate::support::time::{pause, wait_for, wait_some};
+use crate::support::time::{pause, stays, wait_for, wait_some};
 
 const PRIMARY: &str = "hastmon: res (primary)";
 
@@ -156,6 +156,8 @@ fn a_start_that_is_under_way_when_the_daemon_dies_is_let_end() {
     lab.wait_call("a", "begun", 1);
     lab.kill("a");
     lab.start("a");
+    let is_silent = || lab.log_text("a").contains("the worker has said nothing");
+    stays(Duration::from_secs(6), "the next worker waits for longer than the lease lasts", || !is_silent());
     std::fs::write(lab.node_dir("a").join("go"), "").unwrap();
     lab.wait_status("a", "primary", "run");
     assert_eq!((lab.count("a", "begun"), lab.count("a", "stop res")), (1, 0));
