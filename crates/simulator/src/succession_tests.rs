@@ -5,7 +5,7 @@ use std::time::Duration;
 use hastmon_core::types::Role;
 
 use crate::cluster::Cluster;
-use crate::kernel::faults::Fault;
+use crate::kernel::faults::{Fault, Whom};
 use crate::kernel::ids::HostId;
 use crate::kernel::scripts::Mood;
 use crate::trace::Detail;
@@ -115,5 +115,15 @@ fn a_worker_that_waits_for_a_slow_start_of_the_one_before_is_not_taken_for_silen
         world.run_for(BEAT * 25);
         assert!(world.runs_on(A) && world.has_run_for(BEAT * 14), "seed {seed}");
         assert!(!world.kernel.trace.show().contains("kills worker"), "seed {seed}");
+    }
+}
+
+#[test]
+fn a_standby_whose_worker_is_frozen_gets_another_one_and_takes_over() {
+    for seed in 0..SEEDS {
+        let mut world = running(seed);
+        world.apply(Fault::Freeze(B, Whom::Workers));
+        world.apply(Fault::PowerLoss(A));
+        world.until(BEAT * 20, "it runs on b", |world| world.runs_on(B));
     }
 }

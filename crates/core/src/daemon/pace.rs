@@ -17,6 +17,9 @@ const FREE_NEWS: u32 = 128;
 /// and beyond that one in this time. Each calls its script at every heartbeat from then on.
 const NEWS_STEP: Duration = Duration::from_millis(50);
 
+/// Silent workers of standbys are replaced one in this time. When hundreds are silent, the machine is to blame, and new ones would add to its work.
+const REPLACE_STEP: Duration = Duration::from_secs(1);
+
 /// Of all resources of a node.
 #[derive(Debug, Default)]
 pub(crate) struct Pace {
@@ -27,6 +30,8 @@ pub(crate) struct Pace {
     woke: Instant,
     /// When all of [`FREE_NEWS`] are free again.
     news_free_at: Instant,
+    /// When the next silent worker of a standby may be replaced.
+    replaces_at: Instant,
 }
 
 impl Pace {
@@ -45,6 +50,15 @@ impl Pace {
             self.news_free_at = next;
         }
         may
+    }
+
+    /// Now, if a silent worker of a standby may be replaced; otherwise when to ask again.
+    pub(crate) fn turn_to_replace(&mut self, now: Instant) -> Instant {
+        if now < self.replaces_at {
+            return self.replaces_at;
+        }
+        self.replaces_at = now + REPLACE_STEP;
+        now
     }
 
     /// The machine cannot keep up.

@@ -13,6 +13,10 @@ use crate::types::{Role, State};
 
 /// A primary's worker is not replaced for a shorter silence than this: on a busy machine every process is late at times.
 const MIN_REPLACE: Duration = Duration::from_millis(500);
+/// The worker of a standby or a watchdog is replaced after so many times the silence that is told,
+const STANDBY_TIMES: u32 = 3;
+/// but not before this time: no lease waits for it, only a takeover.
+const MIN_STANDBY_REPLACE: Duration = Duration::from_secs(10);
 /// A worker speaks at every heartbeat or second one, as long as it is awake. After so many without a word it is doubted,
 const SILENT_HEARTBEATS: u32 = 3;
 /// but not before this time: short heartbeats do not make machines faster.
@@ -63,8 +67,17 @@ impl Supervisor {
         (self.settings.heartbeat_interval * beats).max(MIN_SILENCE)
     }
 
-    /// A primary's worker that is frozen while the daemon is not: it would outlive its lease. Another one takes its place in time.
+    /// Its worker has begun, with the lease, and is not to run the resource.
+    fn stands_by(&self) -> bool {
+        !self.is_legacy() && self.running().is_some() && !self.latest.acts_as_primary && self.report.is_some()
+    }
+
+    /// When another worker takes the place of one that is frozen while the daemon is not. A primary's would outlive its lease, a standby's would take
+    /// nothing over.
     pub(super) fn replace_at(&self) -> Option<Instant> {
+        if self.stands_by() {
+            return Some(self.latest.replace_at).filter(|_| self.expects_reports() && !self.latest.is_killed);
+        }
         let holds = !self.is_legacy()
             && !self.latest.is_killed
             && !is_off(Rule::ReplaceFrozen)
@@ -101,9 +114,12 @@ impl Supervisor {
     pub(super) fn expect_word(&mut self, now: Instant) {
         let lease = self.settings.lease;
         let limit = (lease - self.settings.heartbeat_interval / 2).max(MIN_REPLACE).min(lease.max(MIN_REPLACE));
-        // One that has not said anything yet may be ending what its predecessor has left: the next one would have to do the same.
-        let limit =
-            if self.report.is_none() { limit.max(orphan::longest_wait(&self.settings) + MIN_REPLACE) } else { limit };
+        let limit = match self.report {
+            // It may be ending what its predecessor has left: the next one would have to do the same.
+            None => limit.max(orphan::longest_wait(&self.settings) + MIN_REPLACE),
+            Some(_) if self.stands_by() => (self.worker_silence_limit() * STANDBY_TIMES).max(MIN_STANDBY_REPLACE),
+            Some(_) => limit,
+        };
         (self.latest.heard, self.latest.replace_at) = (now, now + limit);
     }
 
@@ -129,7 +145,10 @@ impl Supervisor {
             self.latest.replace_at = cx.now + grace;
             return;
         }
-        self.kill_worker(cx, id, WorkerFault::Silent);
+        match self.stands_by().then(|| cx.common.pace.turn_to_replace(cx.now)) {
+            Some(turn) if turn > cx.now => self.latest.replace_at = turn,
+            _ => self.kill_worker(cx, id, WorkerFault::Silent),
+        }
     }
 
     pub(super) fn kill_worker(&mut self, cx: &mut Context<'_>, id: WorkerId, fault: WorkerFault) {
