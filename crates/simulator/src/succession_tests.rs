@@ -127,3 +127,18 @@ fn a_standby_whose_worker_is_frozen_gets_another_one_and_takes_over() {
         world.until(BEAT * 20, "it runs on b", |world| world.runs_on(B));
     }
 }
+
+#[test]
+fn a_primary_that_is_stopped_and_started_while_the_witness_is_off_gives_its_vote_at_once() {
+    for seed in 0..SEEDS {
+        let mut world = Cluster::three().with_lease().build(seed, Detail::Story);
+        world.until(BEAT * 9, "it runs on a", |world| world.runs_on(A));
+        world.apply(Fault::PowerLoss(W));
+        world.run_for(BEAT * 20);
+        world.apply(Fault::StopDaemon(A));
+        world.until(BEAT * 5, "hastmon has ended on a", |world| world.daemon(A).is_none());
+        world.run_for(BEAT / 10);
+        world.apply(Fault::StartDaemon(A));
+        world.until(BEAT * 2, "it runs again", |world| world.runs_on(A) || world.runs_on(B));
+    }
+}

@@ -306,7 +306,9 @@ impl fmt::Display for Refusal {
             Self::Bound { holder, .. } => write!(f, "its vote is bound to {holder}"),
             Self::Kept { holder } => write!(f, "its vote is kept for {holder}, until that gives it back or is fenced"),
             Self::Reserved { successor, .. } => write!(f, "its vote is reserved for {successor}"),
-            Self::Waits { .. } => f.write_str("it has lost its record of votes, or that is too old, and gives none"),
+            Self::Waits { .. } => {
+                f.write_str("it has just been started, is not sure of its record of votes, and waits")
+            }
             Self::New { .. } => f.write_str("it has never voted, which is right on a new cluster, and waits"),
             Self::Stale => f.write_str("it has seen a higher epoch"),
             Self::Voters { ours } => write!(f, "its configuration has other nodes for the resource: {ours}"),

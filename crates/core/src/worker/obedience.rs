@@ -127,7 +127,7 @@ impl Worker {
     fn stand(&mut self, now: Instant, highest: u64, released: bool, given_back: Option<GivenBack>) {
         if let Some(members) = self.members.as_mut().filter(|_| self.base.ending.is_none()) {
             members.note_epoch(highest);
-            members.note_given_back(given_back);
+            members.note_given_back(now, given_back);
             let heartbeats = self.base.heartbeat() * STAND_BEATS;
             let until = now + members.terms().hold().max(heartbeats);
             members.stand(now, &self.base, until);
@@ -141,7 +141,7 @@ impl Worker {
     fn ask_again(&mut self, now: Instant, highest: u64, given_back: Option<GivenBack>) {
         if let Some(members) = &mut self.members {
             members.note_epoch(highest);
-            members.note_given_back(given_back);
+            members.note_given_back(now, given_back);
             members.ask_now(now);
         }
     }

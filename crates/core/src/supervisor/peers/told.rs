@@ -24,6 +24,9 @@ impl Peers {
         if self.no_votes().is_some() {
             return Some(Refusal::NotRecorded.to_string());
         }
+        if self.is_leaving {
+            return Some(Refusal::Leaving.to_string());
+        }
         let Some(voter) = &self.voter else { return Some("it has not read yet what it has promised".to_string()) };
         let bound = voter.bound(now).filter(|bound| bound.kept && bound.holder != self.me);
         let kept = bound.map(|bound| Refusal::Kept { holder: bound.holder.to_string() });

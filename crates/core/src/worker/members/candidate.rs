@@ -72,6 +72,13 @@ impl Members {
         self.reachable() + usize::from(self.claim.off().is_some()) >= self.claim.voters().majority()
     }
 
+    /// Whether a majority is left without the nodes that are being stopped. A round in vain uses up an epoch. A voter that is started meanwhile takes the gap
+    /// for a sign that its record is an old one, and waits.
+    pub(super) fn is_worth_asking(&self) -> bool {
+        let others = self.voting().filter(|member| member.stays()).count();
+        1 + others + usize::from(self.claim.off().is_some()) >= self.claim.voters().majority()
+    }
+
     /// Asks for votes when it is time, and gives a round up that comes to nothing.
     pub(super) fn seek_votes(&mut self, now: Instant, base: &mut Base) {
         let Some(candidacy) = &self.candidacy else { return };
@@ -85,7 +92,7 @@ impl Members {
         let asks_at = candidacy.ask_at.max(now);
         let is_freed = candidacy.freed_at.is_some_and(|freed| asks_at.since(freed) < base.heartbeat());
         let free = if is_freed { Some(now) } else { self.votes_free_at(now, base) };
-        let due = free.map(|free| free.max(candidacy.ask_at)).filter(|_| self.can_win());
+        let due = free.map(|free| free.max(candidacy.ask_at)).filter(|_| self.is_worth_asking());
         if due.is_some_and(|due| now >= due) {
             return self.ask_all(now, base, false);
         }

@@ -162,7 +162,7 @@ impl Members {
         }
         let is_rival =
             is_kept && heard.bound == member.node && heard.role == Role::Primary && heard.state == State::Stopped;
-        member.heard_at = now;
+        (member.heard_at, member.may_leave) = (now, false);
         // 0: a holder has renewed its vote there without a majority, and nothing new is known of them.
         if let Some(node) = member.node.clone().filter(|_| heard.in_force != 0) {
             self.in_force.insert(node, heard.in_force);

@@ -29,6 +29,8 @@ pub(super) struct Member {
     pub(super) heard: Option<Heard>,
     /// When that was.
     pub(super) heard_at: Instant,
+    /// It has given its lease back since, and may have done so because its daemon ends.
+    pub(super) may_leave: bool,
     pub(super) unreached: Unreached,
     /// The script knows of the connection.
     pub(super) script_knows: bool,
@@ -61,6 +63,7 @@ impl Member {
             node: None,
             heard: None,
             heard_at: Instant::from_nanos(0),
+            may_leave: false,
             unreached: Unreached::default(),
             script_knows: false,
             is_friend,
@@ -170,6 +173,12 @@ impl Member {
 impl Member {
     pub(super) fn role(&self) -> Option<Role> {
         self.heard.as_ref().map(|heard| heard.role)
+    }
+
+    /// It is in reach, and is known not to be on its way out.
+    pub(super) fn stays(&self) -> bool {
+        let leaves = |heard: &Heard| heard.unfit.vote.as_ref().is_some_and(|why| *why == Refusal::Leaving.to_string());
+        !self.may_leave && self.heard.as_ref().is_some_and(|heard| !leaves(heard))
     }
 
     pub(super) fn witness(&self) -> Option<Witness<'_>> {

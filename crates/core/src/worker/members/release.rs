@@ -19,10 +19,16 @@ const RESERVE_BEATS: u32 = 2;
 
 impl Members {
     /// Which lease was given back last.
-    pub(crate) fn note_given_back(&mut self, lease: Option<GivenBack>) {
+    pub(crate) fn note_given_back(&mut self, now: Instant, lease: Option<GivenBack>) {
         let is_known = |lease: &GivenBack| self.given_back.as_ref().is_some_and(|known| known.lease == *lease);
         if let Some(lease) = lease.filter(|lease| lease.node != self.claim.me() && !is_known(lease)) {
+            let holder = self.list.iter_mut().find(|member| member.node.as_ref() == Some(&lease.node));
+            holder.into_iter().for_each(|holder| holder.may_leave = true);
             self.given_back = Some(Over { lease, told: BTreeSet::new() });
+            if !self.is_worth_asking() {
+                // Its answer tells whether it still votes.
+                self.wake(now);
+            }
         }
     }
 

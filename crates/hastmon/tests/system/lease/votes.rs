@@ -76,7 +76,7 @@ fn a_record_that_is_garbage_binds_for_the_longest_time() {
         wait_line(&lab, node, &["damaged", "this node gives no vote for 12.1s"]);
     }
     lab.role("b", "primary");
-    wait_says(&lab, "b", "waits", "lost its record");
+    wait_says(&lab, "b", "waits", "not sure of its record");
     let up = lab.wait_after(start, "b", "up res");
     let waited = seconds(up - start);
     assert!(waited >= 12.12 - BLUR, "started after {waited:.2} s");
