@@ -312,6 +312,11 @@ fn shared(list: &List) -> Option<Shared> {
 }
 
 impl Heard {
+    /// It would refuse a candidate that counts the voters of this digest. One that has not read its record names none.
+    pub(crate) const fn counts_others_than(&self, voters: u64) -> bool {
+        self.voters != 0 && self.voters != voters
+    }
+
     /// It is primary, and runs the resource, by its own word.
     pub(crate) fn says_it_runs(&self) -> bool {
         self.role == Role::Primary && self.state == State::Run

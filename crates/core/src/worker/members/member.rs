@@ -21,6 +21,9 @@ use crate::worker::unreached::Unreached;
 /// while a node is missing, and nobody is told that they do not answer.
 const MAX_FRIENDS_CALLED: usize = 64;
 
+/// Why a node that counts other voters and this one do not vote for each other.
+pub(super) const OTHER_NODES: &str = "its file has other nodes for the resource: put the same file on all nodes, and stop hastmon on one that is no longer in it";
+
 #[derive(Debug)]
 pub(super) struct Member {
     pub(super) address: Address,
@@ -195,13 +198,17 @@ impl Member {
     }
 
     /// What it says that keeps it from its part when a primary fails. One of an earlier version tells of a kept vote alone.
-    pub(super) fn unfit(&self, me: &str) -> Option<(String, Unfit)> {
+    /// `needs`: the digest of the voters by which this node would ask for its vote.
+    pub(super) fn unfit(&self, me: &str, needs: Option<u64>) -> Option<(String, Unfit)> {
         let heard = self.heard.as_ref()?;
         let mut unfit = heard.unfit.clone();
         let holder = heard.bound.as_ref().filter(|holder| heard.bound_kept && *holder != me);
         // The end of this node's lease frees it.
         unfit.vote.take_if(|why| heard.bound.as_deref() == Some(me) && *why == Refusal::kept_for(me));
         unfit.vote = unfit.vote.or_else(|| Some(Refusal::kept_for(holder?)));
+        if needs.is_some_and(|ours| heard.counts_others_than(ours)) {
+            unfit.vote = Some(OTHER_NODES.to_string());
+        }
         (unfit != Unfit::default()).then(|| Some((self.node.clone()?, unfit))).flatten()
     }
 }

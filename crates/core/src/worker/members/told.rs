@@ -5,7 +5,7 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
 use super::Members;
-use super::member::{Link, Member};
+use super::member::{Link, Member, OTHER_NODES};
 use crate::fence::Testimony;
 use crate::fitness::{NOT_READY, Unfit};
 use crate::lease::Refusal;
@@ -25,6 +25,7 @@ impl Members {
     pub(crate) fn report(&self, now: Instant, base: &Base) -> LeaseReport {
         let count = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
         let is_forced = self.claim.is_forced();
+        let needs = (self.role == Role::Secondary).then(|| self.claim.voters().digest());
         LeaseReport {
             epoch: self.claim.epoch(),
             until: self.claim.until().filter(|_| !is_forced),
@@ -46,7 +47,7 @@ impl Members {
             kept: count(self.claim.kept()),
             know: self.know(base),
             others: self.testimony(now, base),
-            unfit: self.list.iter().filter_map(|member| member.unfit(self.claim.me())).collect(),
+            unfit: self.list.iter().filter_map(|member| member.unfit(self.claim.me(), needs)).collect(),
             missing: self.list.iter().filter_map(|member| member.why_missing(&base.resource)).collect(),
             idle: self
                 .list
@@ -109,6 +110,9 @@ impl Members {
         match member.and_then(|member| member.heard.as_ref()) {
             None => Some(format!("{node} is not connected")),
             Some(heard) if heard.role != Role::Secondary => Some(format!("{node} is {} and not secondary", heard.role)),
+            Some(heard) if heard.counts_others_than(self.claim.voters().digest()) => {
+                Some(format!("{node} would not get the votes: {OTHER_NODES}"))
+            }
             Some(Heard { unfit: Unfit { parts: Some(why), .. }, .. }) => Some(format!("{node} cannot run it: {why}")),
             Some(Heard { unfit: Unfit { takeover: Some(why), .. }, .. }) if why.starts_with(NOT_READY) => {
                 Some(format!("{node} is not to have it: {why}"))

@@ -71,6 +71,8 @@ fn a_node_that_is_not_ready_gets_nothing() {
     assert_eq!(refusal(|_| {}, Some("d")), "d is not connected");
     let lags = |cluster: &mut Cluster| cluster.peer("b").unfit.takeover = Some(crate::fitness::NOT_READY.to_string());
     assert_eq!(refusal(lags, Some("b")), "b is not to have it: its script says that it is not ready");
+    let other_file = refusal(|cluster| cluster.peer("b").voters += 1, Some("b"));
+    assert!(other_file.starts_with("b would not get the votes: its file has other nodes"), "{other_file}");
     let none = refusal(|cluster| cluster.peers.iter_mut().for_each(|peer| peer.role = Role::Init), None);
     assert_eq!(none, "no secondary is connected");
 }
@@ -142,4 +144,14 @@ fn a_primary_that_runs_nothing_leaves_the_votes_to_one_that_was_forced() {
             false => assert_eq!(remote, None, "it may be about to stop what it has, or waits itself"),
         }
     }
+}
+
+#[test]
+fn a_standby_counts_on_no_vote_of_a_node_whose_file_has_other_nodes() {
+    let mut cluster = Cluster::new(Role::Secondary, &["b", "c"], "", "");
+    cluster.peer("c").voters += 1;
+    cluster.wait(s(4));
+    let unfit = cluster.lease().unfit;
+    let [(node, unfit)] = unfit.as_slice() else { panic!("{unfit:?}") };
+    assert!(node == "c" && unfit.vote.as_ref().unwrap().starts_with("its file has other nodes"), "{unfit:?}");
 }
