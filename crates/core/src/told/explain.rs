@@ -41,7 +41,7 @@ impl Explanation {
             let LostWay { node, address, lost_for, why } = lost;
             let since = TimeOfDay(unix_now_s.saturating_sub(lost_for.as_secs()));
             format!(
-                "{node} has not been reached at {address} since {since}: {why}. It is reached at another address, so {name} is not moved. \
+                "{node} has not been reached at {address} since {since}: {why}. It is reached at another address, so that alone does not move {name}. \
                  But clients in the network of {address} may not reach {name} now: look at the cables and the switch of that network, \
                  here and on {node}."
             )

@@ -71,6 +71,8 @@ pub(crate) struct Reserve {
     pub(crate) may_fail: u32,
     /// The nodes that cannot be counted on.
     pub(crate) lacking: Vec<Lacking>,
+    /// One of them has called, and was turned away: the network works.
+    is_called: bool,
 }
 
 impl Reserve {
@@ -80,7 +82,7 @@ impl Reserve {
             lacking.what == Lack::Reach && !lacking.why.contains(HASTMON_IS_OFF) && !lacking.why.contains("refused")
         };
         let silent = u32::try_from(self.lacking.iter().filter(says_nothing).count()).unwrap_or(u32::MAX);
-        silent > 1 && silent.saturating_add(1) == voters
+        !self.is_called && silent > 1 && silent.saturating_add(1) == voters
     }
 }
 
@@ -164,7 +166,8 @@ pub(crate) fn reserve(now: Instant, supervisor: &Supervisor) -> Option<Reserve> 
     let votes = lease.in_reach_anew().saturating_sub(u32::try_from(lost).unwrap_or(u32::MAX));
     let votes = votes.checked_sub(needed(supervisor));
     let may_fail = votes.unwrap_or(0).min(successors);
-    Some(Reserve { votes, may_fail: if runs(now, supervisor) { may_fail } else { 0 }, lacking })
+    let is_called = settings.nodes.iter().any(|node| peers.why_turned_away(node).is_some());
+    Some(Reserve { votes, may_fail: if runs(now, supervisor) { may_fail } else { 0 }, lacking, is_called })
 }
 
 /// Whether it runs somewhere, and may be taken over.

@@ -176,9 +176,12 @@ fn a_node_that_is_away_is_named_with_what_may_not_fail_now() {
     });
     let found = told(&bench);
     assert_eq!((found.is_grave, &*found.text), (false, "2 of 3 votes, without c: no other node may fail now"));
-    let bench =
+    let mut bench =
         of(Role::Secondary, |_| LeaseReport { in_reach: 1, missing: missing(&["b", "c"]), ..report(None, None) });
     assert_eq!(told(&bench).text, "1 of 3 votes, without b and c: too few; look at the network of this host first");
+    let conn = bench.hello("10.0.0.2", DaemonBench::hello_of("b", Role::Primary, 100));
+    bench.give(crate::daemon::Input::Gone { conn, why: Some("the keys differ".to_string()) });
+    assert_eq!(told(&bench).text, "1 of 3 votes, without b and c: too few", "b calls, with another secret");
 }
 
 #[test]
