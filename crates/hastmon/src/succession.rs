@@ -2,7 +2,7 @@
 //! one holds and the other one wants. Both may be of different versions, so it is text, and its form does not change.
 
 use std::cell::Cell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::{self, Read as _};
 use std::os::unix::fs::FileExt;
@@ -150,18 +150,17 @@ pub(crate) fn inherit(lock: &Path) -> Option<Bequest> {
     Some(Bequest { grant: Grant { epoch, until: Instant::from_nanos(until), terms }, voters })
 }
 
-/// The primaries that wait for this daemon, by resource. `locks`: those of all its resources.
-pub(crate) async fn find(locks: impl Iterator<Item = (String, PathBuf)>) -> BTreeMap<String, Waiting> {
+/// The primaries that wait for this daemon, by their locks. `silent`: all locks that a worker may hold.
+pub(crate) async fn find(mut silent: BTreeSet<PathBuf>) -> BTreeMap<PathBuf, Waiting> {
     let is_held = |lock: &Path| Pidfile::found(lock).is_some_and(|found| found.is_held);
-    let mut silent: Vec<_> = locks.collect();
     let mut waiting = BTreeMap::new();
     let since = clock::now();
     loop {
-        silent.retain(|(resource, lock)| {
+        silent.retain(|lock| {
             let is_held = is_held(lock);
             let found = read(lock).filter(|_| is_held);
             let is_silent = is_held && found.is_none();
-            waiting.extend(found.map(|found| (resource.clone(), found)));
+            waiting.extend(found.map(|found| (lock.clone(), found)));
             is_silent
         });
         if silent.is_empty() || clock::now().since(since) >= LONGEST_SILENCE {
@@ -242,10 +241,10 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let lock = directory.path().join("pid.web");
         let _meeting = Meeting::open(&lock, &waiting(7)).unwrap();
-        let locks = || [("web".to_string(), lock.clone()), ("db".to_string(), directory.path().join("pid.db"))];
-        assert_eq!(find(locks().into_iter()).await, BTreeMap::new());
+        let locks = || BTreeSet::from([lock.clone(), directory.path().join("pid.db")]);
+        assert_eq!(find(locks()).await, BTreeMap::new());
         let _held = Pidfile::acquire(&lock).unwrap();
-        assert_eq!(find(locks().into_iter()).await.keys().collect::<Vec<_>>(), ["web"]);
+        assert_eq!(find(locks()).await.keys().collect::<Vec<_>>(), [&lock]);
     }
 
     #[test]

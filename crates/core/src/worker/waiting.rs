@@ -83,7 +83,12 @@ impl Worker {
                 self.end(now, Farewell::AsOrdered, "the next worker goes on", EndMode::Orphaned);
             }
             Some(Succession::IsStopped) => {
-                self.end(now, Farewell::AsOrdered, "it is started anew by another script", EndMode::Orphaned);
+                self.end(
+                    now,
+                    Farewell::AsOrdered,
+                    "the file of the next daemon has it with another script, or no more",
+                    EndMode::Orphaned,
+                );
             }
             _ if now >= waits.until => self.end_without_daemon(now),
             _ => self.tell_waiting(),

@@ -12,7 +12,7 @@ use hastmon_core::config::{Address, Config, Resource};
 use hastmon_core::daemon::{Input, WorkerId};
 use hastmon_core::hooks::Exit;
 use hastmon_core::rest::Carried;
-use hastmon_core::succession::Waiting;
+use hastmon_core::succession::{Succession, Waiting};
 use hastmon_core::supervisor::WorkerExit;
 use hastmon_core::time::Instant;
 use hastmon_core::types::Role;
@@ -30,7 +30,7 @@ use crate::os::pidfile::{Found, Pidfile};
 use crate::os::realtime::Starter;
 use crate::os::sysexits;
 use crate::succession;
-use crate::worker::remove_harmless_note;
+use crate::worker::{lock_of_note, remove_harmless_note};
 
 /// Orders that may wait for a worker that is stuck. When there are more, it hears no further news of polls and complaints,
 const MAX_ORDERS: usize = 64;
@@ -126,10 +126,22 @@ impl Workers {
         }
     }
 
-    /// The primaries that the daemon before this one has left, and that wait.
+    /// The primaries that the daemon before this one has left, and that wait. Those whose resource has left the file are told to stop it: it may
+    /// be there by another name, and be started by that one in a moment.
     pub(super) async fn find_waiting(&self, config: &Config) -> BTreeMap<String, Waiting> {
-        let names = config.resources.iter().map(|resource| resource.name.clone());
-        succession::find(names.map(|name| (name.clone(), lock_path(&self.pidfile, &name)))).await
+        let names = config.resources.iter().map(|resource| &resource.name);
+        let known: BTreeMap<PathBuf, String> =
+            names.map(|name| (lock_path(&self.pidfile, name), name.clone())).collect();
+        let mut waiting = BTreeMap::new();
+        let locks = known.keys().cloned().chain(locks_beside(&self.pidfile)).collect();
+        for (lock, found) in succession::find(locks).await {
+            match known.get(&lock) {
+                Some(name) => _ = waiting.insert(name.clone(), found),
+                // A number that no worker of an earlier daemon has said.
+                None => succession::answer(&lock, Succession::IsStopped, u64::MAX),
+            }
+        }
+        waiting
     }
 
     /// Says what the daemon before this one may have left running where nobody will look. A worker that ends in order removes its lock;
@@ -268,6 +280,14 @@ fn lock_path(pidfile: &Path, resource: &str) -> PathBuf {
     name.push(".");
     name.push(file_name(resource));
     name.into()
+}
+
+/// The locks of all workers that were started for this pidfile and have not ended in order, whatever their resources.
+fn locks_beside(pidfile: &Path) -> impl Iterator<Item = PathBuf> {
+    let start = lock_path(pidfile, "").into_os_string();
+    let files = pidfile.parent().and_then(|directory| std::fs::read_dir(directory).ok()).into_iter().flatten();
+    let locks = files.filter_map(|file| lock_of_note(&file.ok()?.path()));
+    locks.filter(move |lock| lock.as_os_str().as_encoded_bytes().starts_with(start.as_encoded_bytes()))
 }
 
 /// Removes the lock that a dead worker could not remove itself. One that another worker holds stays.

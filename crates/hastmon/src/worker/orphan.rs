@@ -64,6 +64,12 @@ pub(crate) fn remove_harmless_note(lock: &Path) {
     }
 }
 
+/// The lock beside which this file is the note, if it is one: each worker has it.
+pub(crate) fn lock_of_note(path: &Path) -> Option<PathBuf> {
+    let lock = path.with_file_name(path.file_name()?.to_str()?.rsplit_once('~')?.0);
+    (note_path(&lock) == path).then_some(lock)
+}
+
 fn note_path(lock: &Path) -> PathBuf {
     beside(lock, "call")
 }

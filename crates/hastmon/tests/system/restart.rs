@@ -212,6 +212,20 @@ fn what_another_script_has_started_is_stopped_by_that_one() {
 }
 
 #[test]
+fn what_has_left_the_file_while_no_daemon_ran_is_stopped_by_the_next_one_at_once() {
+    // Its worker would wait for longer than this test does.
+    let lab = Plan::new(&["a", "b", "w"]).lease().set("lease", "600s").loopback();
+    lab.run_standard();
+    lab.kill("a");
+    let config = std::fs::read_to_string(lab.config()).unwrap();
+    lab.write_config(&config.replace("resource res {", "resource renamed {"));
+    lab.start("a");
+    lab.wait_call("a", "stop res", 1);
+    lab.wait_status("b", "primary", "run");
+    lab.assert_never_two();
+}
+
+#[test]
 fn a_worker_that_is_killed_while_it_waits_leaves_nothing_that_runs_twice() {
     let lab = running();
     let worker = wait_some("there is a worker", || lab.worker("a", PRIMARY));
