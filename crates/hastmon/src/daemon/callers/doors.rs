@@ -1,0 +1,137 @@
+//! The sockets that the daemon listens on, a task for each. Accepts whoever comes and tells the loop; reads nothing, and sends nobody away.
+
+use std::io;
+use std::net::SocketAddr;
+use std::rc::Rc;
+use std::time::Duration;
+
+use hastmon_core::time::Instant;
+use tokio::net::{TcpListener, TcpStream, UnixStream};
+use tokio::sync::{mpsc, oneshot};
+
+use crate::daemon::News;
+use crate::daemon::control_socket::ControlSocket;
+use crate::daemon::sockets::{BACKLOG, Sockets};
+use crate::os::clock;
+
+/// After accept has failed (no descriptors left, say) nobody is accepted for this long: the queue of the kernel holds those who come.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(200);
+/// As long as it fails, that is said so often.
+const TELL_AGAIN: Duration = Duration::from_secs(60);
+
+/// Somebody who has just connected.
+#[derive(Debug)]
+pub(in crate::daemon) enum Accepted {
+    Network(TcpStream, SocketAddr),
+    Control(UnixStream),
+    Metrics(TcpStream),
+}
+
+/// All of them.
+#[derive(Debug)]
+pub(super) struct Doors {
+    news: mpsc::Sender<News>,
+    network: Door<TcpListener>,
+    control: Door<ControlSocket>,
+    metrics: Option<Door<TcpListener>>,
+}
+
+/// A socket that somebody may connect to. When this is dropped, those who have connected by then are let in, and it is closed.
+#[derive(Debug)]
+struct Door<T> {
+    socket: Rc<T>,
+    _open: oneshot::Sender<()>,
+}
+
+impl Doors {
+    pub(super) fn open(sockets: Sockets, news: mpsc::Sender<News>) -> Self {
+        Self {
+            network: open_door(sockets.network, "the network", news.clone(), accept_network),
+            control: open_door(sockets.control, "the control socket", news.clone(), accept_control),
+            metrics: sockets.metrics.map(|socket| open_door(socket, METRICS, news.clone(), accept_metrics)),
+            news,
+        }
+    }
+
+    /// The sockets in use.
+    pub(super) fn sockets(&self) -> Sockets {
+        Sockets {
+            network: Rc::clone(&self.network.socket),
+            control: Rc::clone(&self.control.socket),
+            metrics: self.metrics.as_ref().map(|door| Rc::clone(&door.socket)),
+        }
+    }
+
+    /// Has these sockets from now on.
+    pub(super) fn adopt(&mut self, sockets: Sockets) {
+        if !Rc::ptr_eq(&sockets.network, &self.network.socket) {
+            let address = sockets.network.local_addr().map_or_else(|_| "?".to_string(), |address| address.to_string());
+            log::info!("listening on {address} from now on");
+            self.network = open_door(sockets.network, "the network", self.news.clone(), accept_network);
+        }
+        let old = self.metrics.as_ref().map(|door| Rc::as_ptr(&door.socket));
+        if old != sockets.metrics.as_ref().map(Rc::as_ptr) {
+            self.metrics = sockets.metrics.map(|socket| open_door(socket, METRICS, self.news.clone(), accept_metrics));
+        }
+        if !Rc::ptr_eq(&sockets.control, &self.control.socket) {
+            log::info!("the control socket is {} from now on", sockets.control.path.display());
+            self.control.socket.hide();
+            self.control = open_door(sockets.control, "the control socket", self.news.clone(), accept_control);
+        }
+    }
+}
+
+fn open_door<T, F>(socket: Rc<T>, place: &'static str, news: mpsc::Sender<News>, accept: fn(Rc<T>) -> F) -> Door<T>
+where
+    T: 'static,
+    F: Future<Output = io::Result<Accepted>> + 'static,
+{
+    let (open, mut closed) = oneshot::channel();
+    let inside = Rc::clone(&socket);
+    tokio::task::spawn_local(async move {
+        let mut told = None;
+        loop {
+            let accepted = tokio::select! {
+                accepted = accept(Rc::clone(&inside)) => accepted,
+                _ = &mut closed => break,
+            };
+            match accepted {
+                Ok(accepted) => drop(news.send(News::Accepted(accepted)).await),
+                Err(error) => pause_accepting(&error, place, &mut told).await,
+            }
+        }
+        // Those who are through the kernel's door already would be sent away by closing it.
+        for _ in 0..BACKLOG {
+            tokio::select! {
+                biased;
+                Ok(accepted) = accept(Rc::clone(&inside)) => drop(news.send(News::Accepted(accepted)).await),
+                () = std::future::ready(()) => break,
+            }
+        }
+    });
+    Door { socket, _open: open }
+}
+
+async fn accept_network(listener: Rc<TcpListener>) -> io::Result<Accepted> {
+    listener.accept().await.map(|(stream, peer)| Accepted::Network(stream, peer))
+}
+
+/// As the log calls it.
+const METRICS: &str = "the address of metrics";
+
+async fn accept_metrics(listener: Rc<TcpListener>) -> io::Result<Accepted> {
+    listener.accept().await.map(|(stream, _)| Accepted::Metrics(stream))
+}
+
+async fn accept_control(control: Rc<ControlSocket>) -> io::Result<Accepted> {
+    control.listener.accept().await.map(|(stream, _)| Accepted::Control(stream))
+}
+
+async fn pause_accepting(error: &io::Error, place: &str, told: &mut Option<Instant>) {
+    let now = clock::now();
+    if told.is_none_or(|at| now.since(at) >= TELL_AGAIN) {
+        *told = Some(now);
+        log::warn!("cannot accept connections on {place}: {error}; those who come have to wait");
+    }
+    tokio::time::sleep(ACCEPT_PAUSE).await;
+}

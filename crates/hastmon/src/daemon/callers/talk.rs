@@ -1,0 +1,108 @@
+//! One connection of a caller: its first message, its answer, and what a node says later. Reads and writes; never looks into a message.
+
+use std::os::fd::OwnedFd;
+use std::time::Duration;
+
+use hastmon_core::daemon::{Caller, ConnId, Input, Operator};
+use hastmon_core::wire::frame::{self, CONTROL_LIMIT, NETWORK_LIMIT, Version};
+use hastmon_core::wire::nv::List;
+use tokio::net::{TcpStream, UnixStream};
+use tokio::sync::mpsc;
+
+use super::places::Slot;
+use crate::daemon::News;
+use crate::net::{MessageReader, NetError, send, suit};
+use crate::session::SessionError;
+use crate::ways::{self, Line};
+
+/// A caller that has not said what it wants after this time is sent away, and one that does not take its answer, too.
+pub(super) const TALK_TIME: Duration = Duration::from_secs(5);
+
+/// A connection whose first message has been read, or was not to be had.
+#[derive(Debug)]
+pub(in crate::daemon) struct Heard {
+    pub(super) conn: ConnId,
+    pub(super) caller: Caller,
+    /// With the connection. `Err(None)`: it was closed without a word, which harms nobody.
+    pub(super) message: Result<(Version, List, Stream, Slot), Option<String>>,
+}
+
+#[derive(Debug)]
+pub(super) enum Stream {
+    Network(TcpStream),
+    Control(UnixStream),
+}
+
+impl Stream {
+    pub(super) async fn send(&mut self, message: &List) -> Result<(), NetError> {
+        match self {
+            Self::Network(stream) => send(stream, message, NETWORK_LIMIT).await,
+            Self::Control(stream) => send(stream, message, CONTROL_LIMIT).await,
+        }
+    }
+
+    pub(super) fn try_send(&self, message: &List) -> bool {
+        let Ok(bytes) = frame::encode(Version::V0, message, NETWORK_LIMIT) else { return false };
+        let sent = match self {
+            Self::Network(stream) => stream.try_write(&bytes),
+            Self::Control(stream) => stream.try_write(&bytes),
+        };
+        sent.is_ok_and(|sent| sent == bytes.len())
+    }
+
+    pub(super) fn into_descriptor(self) -> Option<OwnedFd> {
+        match self {
+            Self::Network(stream) => stream.into_std().ok().map(OwnedFd::from),
+            Self::Control(_) => None,
+        }
+    }
+}
+
+pub(super) async fn hear(mut stream: Stream, slot: Slot, conn: ConnId) -> Heard {
+    let (caller, message) = match &mut stream {
+        Stream::Control(stream) => {
+            let mut reader = MessageReader::new(CONTROL_LIMIT);
+            let operator = stream
+                .peer_cred()
+                .ok()
+                .map(|peer| Operator { uid: peer.uid(), pid: peer.pid().and_then(|pid| u32::try_from(pid).ok()) });
+            (Caller::ControlSocket(operator), tokio::time::timeout(TALK_TIME, reader.next_with_version(stream)).await)
+        }
+        Stream::Network(stream) => match (stream.peer_addr(), stream.local_addr(), suit(stream)) {
+            (Ok(peer), Ok(local), Ok(())) => {
+                let mut reader = MessageReader::taking(&[Version::V0, Version::V1], NETWORK_LIMIT);
+                let said = tokio::time::timeout(TALK_TIME, reader.next_with_version(stream)).await;
+                (Caller::Network { peer, local }, said)
+            }
+            // Gone before it was heard.
+            _ => (Caller::ControlSocket(None), Ok(Err(NetError::Closed))),
+        },
+    };
+    let message = match message {
+        Ok(Ok((version, message))) => Ok((version, message, stream, slot)),
+        Ok(Err(NetError::Closed)) => Err(None),
+        Ok(Err(error)) => Err(Some(error.to_string())),
+        Err(_) => Err(Some(format!("no whole message for {TALK_TIME:?}"))),
+    };
+    Heard { conn, caller, message }
+}
+
+/// Hears and tells a node over a link, until it ends; says why, when there is something to say.
+pub(super) async fn converse(
+    conn: ConnId,
+    line: Line,
+    unsent: mpsc::Receiver<List>,
+    news: &mpsc::Sender<News>,
+) -> Option<String> {
+    let hear = async |heard| {
+        // Of a way who has called tells.
+        if let ways::Heard::Message(message) = heard {
+            let _ = news.send(News::Input(Input::Said(conn, message))).await;
+        }
+        Ok(())
+    };
+    // That the other side has ended is not worth a line of its own.
+    let is_worth_telling =
+        |error: &SessionError| !matches!(error, SessionError::Net(NetError::Closed | NetError::Io(_)));
+    line.converse(unsent, hear).await.filter(is_worth_telling).map(|error| error.to_string())
+}
