@@ -171,7 +171,7 @@ fn grant(input: &mut Input<'_>) -> Grant {
 // The worker
 
 struct Nodes {
-    worker: Worker,
+    worker: Box<Worker>,
     role: Role,
     now: Instant,
     hooks: BTreeSet<u64>,

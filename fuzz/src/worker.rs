@@ -95,7 +95,7 @@ enum Link {
 }
 
 struct World {
-    worker: Worker,
+    worker: Box<Worker>,
     role: Role,
     remotes: usize,
     now: Instant,

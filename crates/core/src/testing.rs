@@ -134,7 +134,7 @@ impl Script {
 
 /// A worker on a virtual clock.
 pub(crate) struct Bench {
-    pub(crate) worker: Worker,
+    pub(crate) worker: Box<Worker>,
     pub(crate) now: Instant,
     /// What it wanted done, with the time since the start, and nobody has looked at yet.
     pub(crate) actions: Vec<(Duration, Action)>,

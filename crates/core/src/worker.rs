@@ -117,7 +117,23 @@ impl Duty {
 
 impl Worker {
     /// A worker that takes up its role.
-    pub fn new(now: Instant, assignment: Assignment) -> (Self, Vec<Action>) {
+    pub fn new(now: Instant, assignment: Assignment) -> (Box<Self>, Vec<Action>) {
+        let mut worker = Self::of(now, assignment);
+        if matches!(worker.duty, Duty::Init) {
+            worker.end(now, Farewell::AsOrdered, "", EndMode::Orderly);
+        }
+        if worker.members.is_some() {
+            // The lease that it was to keep may be over by now.
+            worker.look_at_the_clock(now);
+        }
+        worker.tick(now);
+        let actions = worker.finish_turn(now);
+        (worker, actions)
+    }
+
+    /// In a frame of its own, and boxed: it is large, and a process keeps each page of stack that it has used once.
+    #[inline(never)]
+    fn of(now: Instant, assignment: Assignment) -> Box<Self> {
         let Assignment { node, resource, role, changed_from, replaces, lease, in_haste, names: _ } = assignment;
         let mut guardian = Guardian::new(&resource);
         if in_haste && lease.is_none() {
@@ -173,17 +189,7 @@ impl Worker {
             members
         });
         let rest = Rest::No { calm_since: now, offered: None };
-        let mut worker = Self { base, duty, members, rest, unheard: Vec::new(), hands_over: None, waits: None };
-        if matches!(worker.duty, Duty::Init) {
-            worker.end(now, Farewell::AsOrdered, "", EndMode::Orderly);
-        }
-        if worker.members.is_some() {
-            // The lease that it was to keep may be over by now.
-            worker.look_at_the_clock(now);
-        }
-        worker.tick(now);
-        let actions = worker.finish_turn(now);
-        (worker, actions)
+        Box::new(Self { base, duty, members, rest, unheard: Vec::new(), hands_over: None, waits: None })
     }
 
     /// Something happened: what shall be done?

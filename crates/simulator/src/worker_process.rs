@@ -34,7 +34,7 @@ pub(crate) struct WorkerProcess {
     pub(crate) role: Role,
     /// The daemon, as long as it is there.
     pub(crate) daemon: Option<Pid>,
-    pub(crate) core: Worker,
+    pub(crate) core: Box<Worker>,
     waker: Waker,
     who: String,
     links: BTreeMap<LinkId, Talk>,

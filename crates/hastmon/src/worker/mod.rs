@@ -156,8 +156,7 @@ async fn begin(daemon: OwnedFd) -> io::Result<Option<Box<Life>>> {
 /// In a frame of its own, see [`apart`]. The copy has none of the spare room that reading has left in the assignment.
 #[inline(never)]
 fn new_worker(assignment: &Assignment) -> (Box<Worker>, Vec<Action>) {
-    let (worker, first) = Worker::new(clock::now(), assignment.clone());
-    (Box::new(worker), first)
+    Worker::new(clock::now(), assignment.clone())
 }
 
 async fn run(life: &mut Life) {

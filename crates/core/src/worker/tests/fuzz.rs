@@ -2,6 +2,7 @@
 
 extern crate std;
 
+use alloc::boxed::Box;
 use alloc::vec;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -89,7 +90,7 @@ fn step() -> impl Strategy<Value = Step> {
 
 /// A worker, and what is known of what it has done.
 struct Fuzz {
-    worker: Worker,
+    worker: Box<Worker>,
     role: Role,
     now: Instant,
     alive: BTreeMap<u64, Hook>,
