@@ -335,6 +335,14 @@ pub enum Event {
         #[serde(rename = "again_in_ms", with = "as_ms")]
         again_in: Duration,
     },
+    /// Another node has proved to have the key, at an address by which it is not known here.
+    #[error("{node} calls from {address}, which the file does not have for it: accepted by its key")]
+    AcceptedByKey {
+        /// Which.
+        node: String,
+        /// From where.
+        address: String,
+    },
     /// Another node has connected to this one, by protocol 1.
     #[error("{node} ({address}, {role}) has connected")]
     PeerConnected {

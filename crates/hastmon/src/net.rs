@@ -16,6 +16,7 @@ use hastmon_core::wire::frame::{self, HEADER_SIZE, Header, Version};
 use hastmon_core::wire::nv::List;
 use hastmon_core::wire::request::{Request, Via};
 use hastmon_core::wire::signature::Signature;
+use rustix::io::Errno;
 use rustix::net::sockopt;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::net::{TcpSocket, TcpStream};
@@ -155,30 +156,67 @@ impl MessageReader {
         stream: &mut (impl AsyncRead + Unpin),
     ) -> Result<(Version, List), NetError> {
         loop {
-            let missing = match self.buffer.first_chunk::<HEADER_SIZE>() {
-                None => HEADER_SIZE - self.buffer.len(),
-                Some(header) => {
-                    let header = Header::decode(*header, self.versions, self.limit)?;
-                    let whole = HEADER_SIZE + header.size;
-                    if let Some(body) = self.buffer.get(HEADER_SIZE..whole) {
-                        let message = List::decode(body)?;
-                        self.buffer.drain(..whole);
-                        if self.buffer.is_empty() {
-                            // Most connections are silent most of the time.
-                            self.buffer = Vec::new();
-                        }
-                        return Ok((header.version, message));
-                    }
-                    whole - self.buffer.len()
-                }
-            };
-            // Who is not alone takes no more than this message: the rest of the stream may be meant for another process.
-            let most = if self.is_alone { READ_AT_ONCE } else { missing.min(READ_AT_ONCE) };
-            if read(stream, most, &mut self.buffer).await? == 0 {
-                return Err(if self.buffer.is_empty() { NetError::Closed } else { NetError::Torn });
+            match self.due()? {
+                Due::Message(version, message) => return Ok((version, message)),
+                Due::Bytes(most) if read(stream, most, &mut self.buffer).await? == 0 => return Err(self.why_ended()),
+                Due::Bytes(_) => {}
             }
         }
     }
+
+    /// The next message if the system has all of it, whether the runtime has heard of that yet or not. What has come so far stays here.
+    ///
+    /// # Errors
+    /// As for [`next`](Self::next).
+    pub(crate) fn next_at_once(&mut self, stream: &TcpStream) -> Result<Option<List>, NetError> {
+        let mut room = [0; READ_AT_ONCE];
+        loop {
+            let piece = match self.due()? {
+                Due::Message(_, message) => return Ok(Some(message)),
+                Due::Bytes(most) => room.get_mut(..most).unwrap_or_default(),
+            };
+            match rustix::io::read(stream, &mut *piece) {
+                Ok(0) => return Err(self.why_ended()),
+                Ok(size) => self.buffer.extend(piece.iter().take(size)),
+                Err(Errno::AGAIN | Errno::INTR) => return Ok(None),
+                Err(error) => return Err(io::Error::from(error).into()),
+            }
+        }
+    }
+
+    fn due(&mut self) -> Result<Due, NetError> {
+        let missing = match self.buffer.first_chunk::<HEADER_SIZE>() {
+            None => HEADER_SIZE - self.buffer.len(),
+            Some(header) => {
+                let header = Header::decode(*header, self.versions, self.limit)?;
+                let whole = HEADER_SIZE + header.size;
+                if let Some(body) = self.buffer.get(HEADER_SIZE..whole) {
+                    let message = List::decode(body)?;
+                    self.buffer.drain(..whole);
+                    if self.buffer.is_empty() {
+                        // Most connections are silent most of the time.
+                        self.buffer = Vec::new();
+                    }
+                    return Ok(Due::Message(header.version, message));
+                }
+                whole - self.buffer.len()
+            }
+        };
+        // Who is not alone takes no more than this message: the rest of the stream may be meant for another process.
+        Ok(Due::Bytes(if self.is_alone { READ_AT_ONCE } else { missing.min(READ_AT_ONCE) }))
+    }
+
+    fn why_ended(&self) -> NetError {
+        if self.buffer.is_empty() { NetError::Closed } else { NetError::Torn }
+    }
+}
+
+/// What a reader has to do next.
+enum Due {
+    /// Give this.
+    Message(Version, List),
+    /// Read, so many at most.
+    Bytes(usize),
 }
 
 /// Reads a piece of at most `most` bytes, and says how long it is. There is no room for it until it has come.
@@ -355,7 +393,6 @@ mod tests {
 
     #[test]
     fn an_error_of_the_network_says_what_it_means_and_what_to_look_at_and_no_number() {
-        use rustix::io::Errno;
         let told = |errno: Errno| NetError::from(io::Error::from(errno)).to_string();
         assert_eq!(told(Errno::CONNREFUSED), "hastmon does not run there (connection refused): start it");
         for (errno, words, place) in [

@@ -22,6 +22,7 @@ use hastmon_core::config::{Key, Theirs};
 use hastmon_core::link::{Fault, LATE};
 use hastmon_core::wire::frame::{self, NETWORK_LIMIT, Version};
 use hastmon_core::wire::nv::List;
+use hastmon_core::wire::tag;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 
@@ -113,10 +114,22 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Session<S> {
     /// # Errors
     /// [`SessionError::Refused`] when the answer has an `errmsg`; with a key, what [`SessionError`] says of keys.
     pub(crate) async fn open(stream: S, hello: List, key: Option<&Key>) -> Result<(Self, List), SessionError> {
+        Self::begin(stream, hello, key, false).await
+    }
+
+    /// The same with a [`tag`], for a node that does not know the address of this one.
+    ///
+    /// # Errors
+    /// As for [`open`](Self::open).
+    pub(crate) async fn open_tagged(stream: S, hello: List, key: &Key) -> Result<(Self, List), SessionError> {
+        Self::begin(stream, hello, Some(key), true).await
+    }
+
+    async fn begin(stream: S, hello: List, key: Option<&Key>, is_tagged: bool) -> Result<(Self, List), SessionError> {
         let mut open = Open::new(stream);
         let answer = match key {
             None => open.ask_in_plain(&hello).await?,
-            Some(key) => open.ask_sealed(&hello, key).await?,
+            Some(key) => open.ask_sealed(&hello, key, is_tagged).await?,
         };
         if answer.str(REFUSAL).is_some() {
             return Err(SessionError::Refused(answer));
@@ -227,9 +240,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Open<S> {
         }
     }
 
-    async fn ask_sealed(&mut self, hello: &List, key: &Key) -> Result<List, SessionError> {
+    async fn ask_sealed(&mut self, hello: &List, key: &Key, is_tagged: bool) -> Result<List, SessionError> {
         let (handshake, hello) = Handshake::begin(key, hello)?;
-        self.put(&hello).await?;
+        self.put(&if is_tagged { tag::add(hello, key) } else { hello }).await?;
         let answer = self.recv().await?;
         if answer.u8s(NOISE).is_none() {
             let is_refusal = answer.str(REFUSAL).is_some();

@@ -5,17 +5,22 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::net::IpAddr;
 
-use super::{Action, Daemon, PeerProtocol};
+use super::{Action, ConnId, Daemon, Input, PeerProtocol};
+use crate::config::{Key, Theirs};
 use crate::event::Event;
 use crate::names::Names;
 use crate::rate_limit::{BURST, INTERVAL};
 use crate::succession::Found;
 use crate::supervisor::MAX_HALF_OPEN;
 use crate::testing::{B, C, DaemonBench, RESOURCE, WATCHDOG, config, ms, s};
-use crate::types::{ErrorCode, Role};
+use crate::types::{ErrorCode, Role, State};
+use crate::wire::inquiry::Inquiry;
+use crate::wire::nv::List;
 use crate::wire::reply::StatusReply;
 use crate::wire::request::Request;
 use crate::wire::session::{Answer, Refusal};
+use crate::wire::tag::{self, Seen, Shown};
+use crate::wire::trunk::{Greeting, Sessions};
 use crate::worker::Order;
 
 fn bench(role: Role) -> DaemonBench {
@@ -77,7 +82,7 @@ fn a_flood_of_complaints_is_told_as_a_count_and_changes_nothing_while_a_primary_
 fn a_request_to_set_a_role_over_the_network_is_refused_and_names_the_peer_also_during_a_flood() {
     let mut bench = bench(Role::Secondary);
     for _ in 0..1000 {
-        bench.give(super::Input::Stranger([192, 0, 2, 66].into()));
+        bench.give(Input::Stranger([192, 0, 2, 66].into()));
     }
     bench.take();
     bench.network(
@@ -107,7 +112,7 @@ fn a_name_without_an_address_is_told_once_with_its_resource_and_again_when_it_ha
     bench.take();
     let mut resolved = |found: Result<&str, &str>| {
         let found = found.map(|address| Vec::from([address.parse().unwrap()])).map_err(ToString::to_string);
-        bench.give(super::Input::Resolved("db.example".to_string(), found));
+        bench.give(Input::Resolved("db.example".to_string(), found));
         let caller = bench.handshake("192.0.2.7", 0);
         let is_known = matches!(bench.answer_to(caller), Some(Answer::Token(_)));
         let told = lines(&mut bench).into_iter().filter(|line| line.contains("db.example")).collect::<Vec<_>>();
@@ -140,7 +145,7 @@ fn told_of_names(bench: &mut DaemonBench, name: &str) -> (Vec<Option<Vec<IpAddr>
 fn each_worker_begins_with_the_addresses_found_last_and_so_does_the_next_daemon() {
     const NAME: &str = "db.example";
     let ips = |text: &str| text.split(' ').map(|ip| ip.parse().unwrap()).collect::<Vec<IpAddr>>();
-    let found = |text: &str| super::Input::Resolved(NAME.to_string(), Ok(ips(text)));
+    let found = |text: &str| Input::Resolved(NAME.to_string(), Ok(ips(text)));
     let known = |text: &str| {
         let mut names = Names::default();
         names.insert(NAME.to_string(), ips(text));
@@ -153,9 +158,9 @@ fn each_worker_begins_with_the_addresses_found_last_and_so_does_the_next_daemon(
     bench.give(found("192.0.2.7 192.0.2.8"));
     assert_eq!(told_of_names(&mut bench, NAME).1, [known("192.0.2.7 192.0.2.8")]);
     bench.give(found("192.0.2.8 192.0.2.7"));
-    bench.give(super::Input::Resolved(NAME.to_string(), Err("nobody answers".to_string())));
+    bench.give(Input::Resolved(NAME.to_string(), Err("nobody answers".to_string())));
     assert_eq!(told_of_names(&mut bench, NAME).1, [], "it is the same");
-    bench.give(super::Input::NamesRecorded(Err("the disk is full".to_string())));
+    bench.give(Input::NamesRecorded(Err("the disk is full".to_string())));
     bench.give(found("192.0.2.8 192.0.2.7"));
     assert_eq!(told_of_names(&mut bench, NAME).1, [known("192.0.2.7 192.0.2.8")], "it is tried again");
     bench.give(found("192.0.2.9"));
@@ -184,4 +189,95 @@ fn nobody_on_the_network_keeps_the_daemon_busy_with_one_request() {
     assert!(matches!(ask(&same), StatusReply::Entries(entries) if entries.len() == 1));
     let others: Vec<String> = (0..2000).map(|number| format!("r{number}")).collect();
     assert_eq!(ask(&others), StatusReply::Failed(ErrorCode::Invalid.to_wire()));
+}
+
+/// An address that is in no configuration.
+const ELSEWHERE: &str = "192.0.2.66";
+
+/// A node whose resource has this secret, and its key.
+fn keyed(secret: &str) -> (DaemonBench, Key) {
+    let mut bench = DaemonBench::with_lease("", &format!("secret \"{secret}\""));
+    bench.take();
+    let key = bench.daemon.resources()[0].settings().key.clone().unwrap();
+    (bench, key)
+}
+
+/// The first messages of a worker, a trunk and an inquiry, without a tag.
+fn firsts(node: &str) -> [List; 3] {
+    let hello = DaemonBench::hello_of(node, Role::Secondary, 1).encode();
+    let [version, node, resource] = ["1", node, RESOURCE].map(ToString::to_string);
+    let greeting = Greeting { version: version.clone(), node: node.clone(), resource: resource.clone() }.encode();
+    [hello, greeting, Inquiry { version, node, resource }.encode()].map(|first| first.with_u8s(tag::NOISE, &[7; 48]))
+}
+
+fn is_welcome_from(bench: &mut DaemonBench, conn: u64, from: &str, message: List) -> bool {
+    bench.give(Input::Hello { conn: ConnId(conn), caller: DaemonBench::caller(from), message });
+    bench.is_welcome(ConnId(conn))
+}
+
+#[test]
+fn a_caller_at_an_unknown_address_is_a_node_only_by_its_name_and_a_tag_that_is_right_and_new() {
+    let ((mut bench, key), (_, wrong)) = (keyed("one"), keyed("two"));
+    let plain = DaemonBench::with_lease("", "").daemon;
+    assert!(bench.daemon.has_keys() && !plain.has_keys());
+    let mut seen = Seen::default();
+    for (conn, first) in (900..).zip(firsts("b")) {
+        let (right, wrong) = (tag::add(first.clone(), &key), tag::add(first.clone(), &wrong));
+        assert_eq!(plain.shown_by(&right, &mut seen), Shown::Nothing);
+        let shown = [&first, &wrong, &right, &right].map(|first| bench.daemon.shown_by(first, &mut seen));
+        assert_eq!(shown, [Shown::NoTagYet, Shown::Nothing, Shown::Key("b".to_string()), Shown::Nothing]);
+        let welcome = [first, wrong, right].map(|first| is_welcome_from(&mut bench, conn, ELSEWHERE, first));
+        assert_eq!(welcome, [false, false, true]);
+    }
+    for first in ["a", "x"].into_iter().flat_map(firsts) {
+        let tagged = tag::add(first.clone(), &key);
+        assert_eq!(
+            [&first, &tagged].map(|first| bench.daemon.shown_by(first, &mut seen)),
+            [Shown::Nothing, Shown::Nothing]
+        );
+        assert!(!is_welcome_from(&mut bench, 999, ELSEWHERE, tagged));
+    }
+}
+
+#[test]
+fn a_node_is_asked_for_its_tag_only_where_that_would_let_it_in() {
+    let (mut bench, _) = keyed("one");
+    let mut is_asked = |conn, from, node| {
+        let [hello, ..] = firsts(node);
+        is_welcome_from(&mut bench, conn, from, hello);
+        bench.reply_to(ConnId(conn)).is_some_and(|(refusal, _)| tag::is_asked_for(&refusal))
+    };
+    assert!(is_asked(900, ELSEWHERE, "b"));
+    assert!(!is_asked(901, ELSEWHERE, "x") && !is_asked(902, "10.0.0.2", "b"));
+    assert!(bench.is_welcome(ConnId(902)), "at its address it needs none");
+}
+
+#[test]
+fn a_node_that_is_accepted_by_its_key_is_told_of_once_and_its_trunk_speaks_for_its_workers_alone() {
+    let (mut bench, key) = keyed("one");
+    let [hello, greeting, _] = firsts("b").map(|first| tag::add(first, &key));
+    let [_, of_c, _] = firsts("c").map(|first| tag::add(first, &key));
+    let calls = [
+        (900, ELSEWHERE, hello),
+        (901, ELSEWHERE, greeting.clone()),
+        (902, "192.0.2.67", greeting),
+        (903, "192.0.2.68", of_c),
+    ];
+    assert!(calls.into_iter().all(|(conn, from, first)| is_welcome_from(&mut bench, conn, from, first)));
+    assert_eq!(bench.told(), [], "a tag is not the whole proof");
+    (900..902).for_each(|conn| bench.give(Input::Proved(ConnId(conn), Theirs::Same)));
+    let known = bench.peer("c", Role::Secondary, 2, State::Stopped);
+    bench.give(Input::Proved(known, Theirs::Same));
+    let told: Vec<Event> = bench.told().into_iter().filter(|event| event.kind() == "accepted_by_key").collect();
+    assert_eq!(told, [Event::AcceptedByKey { node: "b".to_string(), address: ELSEWHERE.to_string() }]);
+
+    (1..3).for_each(|seq| bench.beat(ConnId(900), seq, State::Stopped, None));
+    let session = bench.heard(ConnId(900)).iter().find_map(|heard| heard.session).unwrap();
+    let speaks_for_it = [901, 902, 903].map(|trunk| {
+        bench.take();
+        bench.give(Input::Said(ConnId(trunk), Sessions { round: 1, numbers: Vec::from([session]) }.encode()));
+        let same = Sessions { round: 1, numbers: Vec::new() }.encode();
+        bench.take().iter().any(|action| matches!(action, Action::Tell { message, .. } if *message == same))
+    });
+    assert_eq!(speaks_for_it, [true, true, false]);
 }

@@ -7,12 +7,20 @@ use super::action::Action;
 use super::ids::ConnId;
 use super::{Daemon, Pass};
 use crate::wire::inquiry::Inquiry;
+use crate::wire::nv::List;
 use crate::wire::reply::{Entry, Reply, ResourceStatus};
 
 impl Daemon {
-    pub(super) fn on_inquiry(&self, pass: &mut Pass<'_>, conn: ConnId, caller: SocketAddr, inquiry: &Inquiry) {
+    pub(super) fn on_inquiry(
+        &self,
+        pass: &mut Pass<'_>,
+        conn: ConnId,
+        caller: SocketAddr,
+        inquiry: &Inquiry,
+        first: &List,
+    ) {
         let Inquiry { node, resource, .. } = inquiry;
-        match self.greeted(resource, node, caller.ip()) {
+        match self.greeted(resource, node, caller.ip(), first) {
             Ok(supervisor) => {
                 let mut status = self.status_of(pass.now, supervisor);
                 // What a script has printed is nobody's business there, and may be long.

@@ -1,20 +1,47 @@
-//! Whose addresses are known: who may speak to this daemon at all, and what the names of the configuration stand for.
+//! Who is known, by address or by key: who may speak to this daemon at all, and what the names of the configuration stand for.
 
 use alloc::collections::BTreeSet;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
-use core::net::IpAddr;
+use core::net::{IpAddr, SocketAddr};
 
 use super::action::Action;
+use super::ids::ConnId;
 use super::{Daemon, MAX_NAMES, Pass};
-use crate::config::{Address, Host};
+use crate::config::{Address, Host, Key};
 use crate::event::Event;
 use crate::supervisor::Supervisor;
+use crate::wire::nv::List;
+use crate::wire::session::Answer;
+use crate::wire::tag::{self, Seen, Shown};
 
 impl Daemon {
-    /// Whether anybody with this address may speak at all. Others are not listened to.
+    /// Whether anybody with this address may speak at all. Others are not answered, unless they show a key.
     pub fn knows(&self, address: IpAddr) -> bool {
         self.addresses().any(|known| self.stands_for(known, address))
+    }
+
+    /// Whether a caller at another address could show a key. Otherwise not a byte of it is worth reading.
+    pub fn has_keys(&self) -> bool {
+        self.resources.iter().any(|supervisor| supervisor.settings().key.is_some())
+    }
+
+    /// What such a caller shows by its first message of protocol 1. It is to be closed without a word unless that is the key.
+    pub fn shown_by(&self, first: &List, seen: &mut Seen) -> Shown {
+        match self.claimed(first) {
+            Some(_) if tag::is_missing(first) => Shown::NoTagYet,
+            Some((node, key)) if tag::verify(first, key).is_some_and(|name| seen.is_new(name)) => {
+                Shown::Key(node.into())
+            }
+            _ => Shown::Nothing,
+        }
+    }
+
+    /// The other node that a first message names, if it is one of its resource, and the key that it has to show.
+    fn claimed<'a>(&'a self, first: &'a List) -> Option<(&'a str, &'a Key)> {
+        let (node, (_, supervisor)) = (first.str("node")?, self.find(first.str("resource")?)?);
+        supervisor.peers().may_call(supervisor.settings(), node).ok()?;
+        Some((node, supervisor.settings().key.as_ref()?))
     }
 
     /// All addresses of the configuration.
@@ -82,11 +109,43 @@ impl Daemon {
         Some((at, known.find(|known| self.stands_for(known, caller))?.clone()))
     }
 
+    /// The same for a node with its first message, which may show the key instead: then the address is that which it calls from.
+    pub(super) fn known_node(&self, name: &str, caller: IpAddr, first: &List) -> Option<(usize, Address)> {
+        self.known_caller(name, caller).or_else(|| {
+            tag::verify(first, self.claimed(first)?.1)?;
+            let address = match caller.to_canonical() {
+                IpAddr::V4(ip) => ip.to_string(),
+                IpAddr::V6(ip) => alloc::format!("[{ip}]"),
+            };
+            Some((self.find(name)?.0, address.parse().ok()?))
+        })
+    }
+
     /// The resource for which the daemon of a node calls, if it may.
-    pub(super) fn greeted(&self, name: &str, node: &str, caller: IpAddr) -> Result<&Supervisor, String> {
-        let known = self.known_caller(name, caller).and_then(|(at, _)| self.resources.get(at));
+    pub(super) fn greeted(&self, name: &str, node: &str, caller: IpAddr, first: &List) -> Result<&Supervisor, String> {
+        let known = self.known_node(name, caller, first).and_then(|(at, _)| self.resources.get(at));
         let supervisor = known.ok_or_else(|| self.not_known(name, caller))?;
         supervisor.may_greet(node).map(|()| supervisor)
+    }
+
+    /// Asks for the tag of a node at an address that is known for other resources alone, as that of a gateway may be; says whether it has.
+    /// The log here says nothing of it: each of its connections begins like that, and a node of a version without tags tells of it itself.
+    pub(super) fn asks_for_tag(&self, pass: &mut Pass<'_>, conn: ConnId, caller: SocketAddr, first: &List) -> bool {
+        let is_elsewhere = |name: &&str| self.known_caller(name, caller.ip()).is_none();
+        let lacks_it = tag::is_missing(first) && self.claimed(first).is_some();
+        let Some(name) = first.str("resource").filter(|_| lacks_it).filter(is_elsewhere) else { return false };
+        let refusal = Answer::Refused { errmsg: self.not_known(name, caller.ip()), priority: None };
+        pass.reply(conn, tag::ask_for(refusal.encode()));
+        true
+    }
+
+    /// A node has proved to have the key: it is told if nothing else has let it in.
+    pub(super) fn tell_if_elsewhere(&self, pass: &mut Pass<'_>, node: &str, from: IpAddr, resource: Option<&str>) {
+        let is_known = resource.map_or_else(|| self.knows(from), |name| self.known_caller(name, from).is_some());
+        if !is_known && !self.may_be_known() {
+            let (node, address) = (node.to_string(), from.to_canonical().to_string());
+            pass.out.push(Action::Event(None, Event::AcceptedByKey { node, address }));
+        }
     }
 
     /// The same words whether there is such a resource or not: who has no business with it learns nothing.

@@ -8,7 +8,7 @@ use super::action::Action;
 use super::caller::Caller;
 use super::ids::{ConnId, TrunkId};
 use super::{Daemon, Pass, Session, Trunk};
-use crate::config::{Key, Theirs};
+use crate::config::{Address, Host, Key, Theirs};
 use crate::lease::Voters;
 use crate::supervisor::{Context, Supervisor};
 use crate::wire::VERSION;
@@ -22,9 +22,9 @@ const MAX_TRUNKS_PER_NODE: usize = 64;
 
 impl Daemon {
     /// The main daemon of another node opens a trunk.
-    fn on_greeting(&mut self, pass: &mut Pass<'_>, conn: ConnId, caller: SocketAddr, greeting: Greeting) {
+    fn on_greeting(&mut self, pass: &mut Pass<'_>, conn: ConnId, caller: SocketAddr, greeting: Greeting, first: &List) {
         let Greeting { node, resource, .. } = greeting;
-        match self.greeted(&resource, &node, caller.ip()).map(|supervisor| supervisor.settings().key.clone()) {
+        match self.greeted(&resource, &node, caller.ip(), first).map(|supervisor| supervisor.settings().key.clone()) {
             Ok(key) => {
                 let protocol = crate::wire::peer::PROTOCOLS.1;
                 let (version, voters) = (VERSION.to_string(), Voters::default());
@@ -84,10 +84,10 @@ impl Daemon {
     /// Whether a trunk comes from the node of this connection, and its key is that of the resource.
     fn speaks_for(&self, trunk: &Trunk, supervisor: &Supervisor, said_by: ConnId) -> bool {
         let address = supervisor.peers().address(said_by);
-        // A node may have several, and call from one for its workers and from another for itself.
+        // A node may have several, and call from one for its workers and from another for itself. With a key any will do.
         let is_node = || {
             supervisor.node_of(said_by) == Some(&trunk.node)
-                && self.known_caller(&supervisor.settings().name, trunk.from).is_some()
+                && (trunk.key.is_some() || self.known_caller(&supervisor.settings().name, trunk.from).is_some())
         };
         Key::is_same(supervisor.settings().key.as_ref(), trunk.key.as_ref())
             && (address.is_some_and(|address| self.stands_for(address, trunk.from)) || is_node())
@@ -107,11 +107,16 @@ impl Daemon {
     }
 
     pub(super) fn on_hello(&mut self, pass: &mut Pass<'_>, conn: ConnId, caller: Caller, message: &List) {
-        if let (Some(greeting), Caller::Network { peer, .. }) = (Greeting::decode(message), caller) {
-            return self.on_greeting(pass, conn, peer, greeting);
-        }
-        if let (Some(inquiry), Caller::Network { peer, .. }) = (Inquiry::decode(message), caller) {
-            return self.on_inquiry(pass, conn, peer, &inquiry);
+        if let Caller::Network { peer, .. } = caller {
+            if self.asks_for_tag(pass, conn, peer, message) {
+                return;
+            }
+            if let Some(greeting) = Greeting::decode(message) {
+                return self.on_greeting(pass, conn, peer, greeting, message);
+            }
+            if let Some(inquiry) = Inquiry::decode(message) {
+                return self.on_inquiry(pass, conn, peer, &inquiry, message);
+            }
         }
         let hello = match Hello::decode(message) {
             Ok(hello) => hello,
@@ -119,7 +124,7 @@ impl Daemon {
         };
         let Caller::Network { peer, .. } = caller else { return pass.close(conn) };
         let name = hello.resource.clone();
-        let outcome = match self.known_caller(&name, peer.ip()) {
+        let outcome = match self.known_node(&name, peer.ip(), message) {
             None => Err(self.not_known(&name, peer.ip())),
             Some((at, remote)) => {
                 let mut cx = Context { now: pass.now, common: &mut self.common, out: &mut *pass.out };
@@ -137,6 +142,7 @@ impl Daemon {
 
     /// A node has the key. When all of them have the new secret, whatever still rests on the one before is closed.
     pub(super) fn on_proved(&mut self, pass: &mut Pass<'_>, conn: ConnId, theirs: Theirs) {
+        self.tell_of_source(pass, conn);
         if let Some(trunk) = self.trunks.get_mut(&conn) {
             trunk.by_former = theirs != Theirs::Same;
             return;
@@ -146,6 +152,21 @@ impl Daemon {
         self.named(pass, &name, |supervisor, cx| is_over = supervisor.on_proved(cx, conn, theirs));
         if is_over {
             self.close_outdated_trunks(pass);
+        }
+    }
+
+    /// Where a connection comes from that has proved to have the key, if that is news.
+    fn tell_of_source(&self, pass: &mut Pass<'_>, conn: ConnId) {
+        if let Some(trunk) = self.trunks.get(&conn) {
+            return self.tell_if_elsewhere(pass, &trunk.node, trunk.from, None);
+        }
+        let Some((_, supervisor)) = self.sessions.get(&conn).and_then(|session| self.find(&session.resource)) else {
+            return;
+        };
+        if let (Some(node), Some(Address { host: Host::Ip(from), .. })) =
+            (supervisor.node_of(conn), supervisor.peers().address(conn))
+        {
+            self.tell_if_elsewhere(pass, node, *from, Some(&supervisor.settings().name));
         }
     }
 

@@ -32,7 +32,7 @@ impl Level {
 pub enum Flood {
     /// Strangers that connect.
     Strangers,
-    /// Known callers with requests that are refused.
+    /// Known callers with requests that are refused, and nodes that are accepted by their key alone: what repeats itself is told once a minute.
     Refusals,
     /// Complaints.
     Complaints,

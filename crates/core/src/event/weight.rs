@@ -10,7 +10,7 @@ impl Event {
     pub const fn flood(&self) -> Option<Flood> {
         match self {
             Self::StrangerRefused { .. } => Some(Flood::Strangers),
-            Self::CallerRefused { .. } => Some(Flood::Refusals),
+            Self::CallerRefused { .. } | Self::AcceptedByKey { .. } => Some(Flood::Refusals),
             Self::ComplaintHeard { .. } => Some(Flood::Complaints),
             Self::Connected { .. } | Self::Disconnected { .. } => Some(Flood::Connections),
             Self::PeerConnected { .. } | Self::PeerGone { .. } => Some(Flood::Peers),
@@ -102,7 +102,7 @@ impl Event {
             }
             Self::Resumed { .. } | Self::PauseEnded | Self::LeftRunning { .. } => Level::Info,
             Self::Connected { .. } | Self::WayBack { .. } | Self::NameKnown { .. } => Level::Info,
-            Self::LeaseWon { .. } | Self::WorkerBack => Level::Info,
+            Self::LeaseWon { .. } | Self::WorkerBack | Self::AcceptedByKey { .. } => Level::Info,
             Self::Commanded { .. } | Self::WorkerStarted { .. } => Level::Debug,
             Self::PeerConnected { .. } | Self::PeerGone { .. } => Level::Debug,
             Self::LeaseReleased { .. } | Self::VoteGiven { .. } | Self::VoteRefused { .. } | Self::VoteFreed { .. } => {

@@ -3,9 +3,11 @@
 
 mod doors;
 mod places;
+mod strangers;
 mod talk;
 
 use std::collections::HashMap;
+use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
 use std::pin::Pin;
 
@@ -13,6 +15,7 @@ use hastmon_core::config::Key;
 use hastmon_core::daemon::{Caller, ConnId, Daemon, Input};
 use hastmon_core::wire::frame::Version;
 use hastmon_core::wire::nv::List;
+use hastmon_core::wire::tag::{Seen, Shown};
 use hastmon_core::wire::way::Way;
 use tokio::net::TcpStream;
 use tokio::sync::{mpsc, oneshot};
@@ -20,12 +23,13 @@ use tokio::sync::{mpsc, oneshot};
 pub(super) use self::doors::Accepted;
 use self::doors::Doors;
 use self::places::{Places, Slot, Whose};
+use self::strangers::{First, Strangers};
 pub(super) use self::talk::Heard;
 use self::talk::{Stream, TALK_TIME, converse, hear};
 use super::News;
 use super::metrics::http;
 use super::sockets::Sockets;
-use crate::net::NetError;
+use crate::net::{NetError, suit};
 use crate::os::clock;
 use crate::session::{Session, refuse};
 use crate::ways::{CallError, Joined, Kept, Line};
@@ -55,6 +59,9 @@ pub(super) struct Callers {
     joined: Joined,
     doors: Doors,
     places: Places,
+    strangers: Strangers,
+    /// First messages that have let somebody in by a key.
+    seen: Seen,
 }
 
 impl Callers {
@@ -67,6 +74,8 @@ impl Callers {
             joined: Joined::new(TALK_TIME),
             doors: Doors::open(sockets, news.clone()),
             places: Places::new(descriptors),
+            strangers: Strangers::new(news.clone()),
+            seen: Seen::default(),
             news,
         }
     }
@@ -81,7 +90,7 @@ impl Callers {
         self.doors.adopt(sockets);
     }
 
-    /// Listens to somebody who has connected, or closes the connection before a byte of a stranger is read.
+    /// Listens to somebody who has connected. A stranger is closed without a word; where there is no key to show, before a byte of it is read.
     pub(super) fn take_in(&mut self, daemon: &Daemon, accepted: Accepted) -> Option<Input> {
         let (stream, whose) = match accepted {
             Accepted::Metrics(stream) => {
@@ -89,23 +98,54 @@ impl Callers {
                 return None;
             }
             Accepted::Control(stream) => (Stream::Control(stream), Whose::Control),
-            Accepted::Network(stream, peer) => {
-                let address = peer.ip().to_canonical();
-                if !daemon.knows(address) {
-                    return Some(Input::Stranger(address));
-                }
-                (Stream::Network(stream), Whose::Address(address))
+            Accepted::Network(stream, peer) if daemon.knows(peer.ip()) => {
+                (Stream::Network(stream), Whose::Address(peer.ip().to_canonical()))
             }
+            Accepted::Network(stream, peer) => return self.hear_unknown(daemon, stream, peer),
+            Accepted::Unknown(stream, peer, first) => return self.judge_unknown(daemon, stream, peer, first),
         };
-        let slot = match self.places.take(&whose, daemon.resources().len()) {
-            Ok(slot) => slot,
+        let (conn, slot) = match self.place(daemon, &whose) {
+            Ok(placed) => placed,
             Err(why) => return whose.address().map(|address| Input::Refused(address, why)),
         };
-        self.next += 1;
-        let conn = ConnId(self.next);
         let news = self.news.clone();
         tokio::task::spawn_local(async move { news.send(News::Heard(hear(stream, slot, conn).await)).await });
         None
+    }
+
+    /// A number and a place for a connection, or why there is none. Strangers have only the descriptors that are left.
+    fn place(&mut self, daemon: &Daemon, whose: &Whose) -> Result<(ConnId, Slot), String> {
+        let slot = self.places.take(whose, daemon.resources().len())?;
+        self.strangers.keep_within(self.places.spare());
+        self.next += 1;
+        Ok((ConnId(self.next), slot))
+    }
+
+    /// Somebody has connected from an address that is not in the file.
+    fn hear_unknown(&mut self, daemon: &Daemon, stream: TcpStream, peer: SocketAddr) -> Option<Input> {
+        match daemon.has_keys().then(|| self.strangers.hear(stream, peer, self.places.spare())) {
+            Some(First::Said(stream, first)) => self.judge_unknown(daemon, stream, peer, first),
+            Some(First::Awaited) => None,
+            Some(First::SentAway) | None => Some(Input::Stranger(peer.ip().to_canonical())),
+        }
+    }
+
+    /// It goes on as a known caller does if its first message shows a key.
+    fn judge_unknown(&mut self, daemon: &Daemon, stream: TcpStream, peer: SocketAddr, first: List) -> Option<Input> {
+        let address = peer.ip().to_canonical();
+        let shown = daemon.shown_by(&first, &mut self.seen);
+        if shown == Shown::NoTagYet {
+            return self.strangers.expect_again(address);
+        }
+        self.strangers.expect_no_more(address);
+        let Shown::Key(node) = shown else { return Some(Input::Stranger(address)) };
+        let (conn, slot) = match self.place(daemon, &Whose::Node(address, node)) {
+            Ok(placed) => placed,
+            Err(why) => return Some(Input::Refused(address, why)),
+        };
+        let local = suit(&stream).and_then(|()| stream.local_addr()).ok()?;
+        let message = Ok((Version::V1, first, Stream::Network(stream), slot));
+        self.understand(Heard { conn, caller: Caller::Network { peer, local }, message })
     }
 
     /// Anybody who reaches the address may have the metrics, a few at once.

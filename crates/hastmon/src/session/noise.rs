@@ -3,13 +3,14 @@
 //!
 //! A sealed list has one pair, `noise`, with a Noise message whose payload is the encoded list. In the first message of a connection `noise`
 //! stands beside the other fields, with an empty payload: they are its prologue, so that whoever changes one is found out. `psk2` mixes the
-//! key into the answer: the first message proves nothing about its sender, the answer proves the answerer, and the first sealed list after
+//! key into the answer: the first message proves nothing about its sender (but by a tag), the answer proves the answerer, and the first sealed list after
 //! it the caller. All of it depends on fresh numbers of both sides, so a recording is worth nothing.
 
 use hastmon_core::config::{Key, Secret};
 use hastmon_core::wire::Lacks;
 use hastmon_core::wire::frame::{self, NETWORK_LIMIT, PLAINTEXT_LIMIT, TooLarge, Version};
 use hastmon_core::wire::nv::List;
+pub(super) use hastmon_core::wire::tag::NOISE;
 use hkdf::Hkdf;
 use sha2::Sha256;
 use snow::{Builder, HandshakeState, TransportState};
@@ -26,8 +27,6 @@ const PATTERN: &str = "Noise_NNpsk2_25519_ChaChaPoly_SHA256";
 /// Where the key goes in, by the pattern's name.
 const PSK_PLACE: u8 = 2;
 
-/// The field of a Noise message.
-pub(super) const NOISE: &str = "noise";
 /// The field of a first message that names the resource, to which the key is bound.
 const RESOURCE: &str = "resource";
 /// The field of an answer with the same answer once more, sealed by the other one of two secrets.

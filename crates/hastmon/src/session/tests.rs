@@ -89,6 +89,17 @@ async fn meet_undisturbed(keys: [Option<&str>; 2]) -> (Session<DuplexStream>, Se
     (ours, answered.unwrap())
 }
 
+/// Nothing at the side that answers knows of tags: it reads a first message as the versions before them do.
+#[test]
+fn a_first_message_with_a_tag_is_answered_by_who_knows_none() {
+    run(async {
+        let ((ours, theirs), key) = (duplex(1 << 20), key("one"));
+        let (opened, answered) =
+            tokio::join!(Session::open_tagged(ours, hello(), &key), respond(theirs, Some(key.clone())));
+        assert_eq!((opened.unwrap().1, answered.unwrap().theirs()), (said(7), Theirs::Same));
+    });
+}
+
 #[test]
 fn both_sides_say_what_they_like_with_a_key_and_without() {
     run(async {

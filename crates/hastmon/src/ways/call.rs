@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use hastmon_core::config::{Address, Key};
 use hastmon_core::wire::nv::List;
-use hastmon_core::wire::way;
+use hastmon_core::wire::{tag, way};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
@@ -18,7 +18,7 @@ use crate::session::{Session, SessionError};
 /// Why a node is not reached.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum CallError {
-    /// It does not know us, as a rule: strangers are not listened to.
+    /// It knows us neither by address nor by key, as a rule: strangers are not answered.
     #[error("it closes the connection from {from} without an answer")]
     HungUp { from: IpAddr },
     #[error(transparent)]
@@ -68,20 +68,42 @@ impl Call {
 
     async fn try_at(&self, way: &Address, hello: List) -> Result<(Session, List), CallError> {
         let open = async {
-            let stream = self.dialer.connect(way).await?;
-            let from = stream.local_addr().map_err(NetError::from)?.ip().to_canonical();
-            Session::open(stream, hello, self.key.as_ref()).await.map_err(|error| match error {
-                SessionError::Net(NetError::Closed | NetError::Io(_)) => CallError::HungUp { from },
-                error => error.into(),
-            })
+            match (self.attempt(way, hello.clone(), None).await, &self.key) {
+                // Only now: whoever reads a tag on its way can guess the secret at home, which a handshake without one allows no listener.
+                (Err(error), Some(key)) if error.wants_tag() => self.attempt(way, hello, Some(key)).await,
+                (outcome, _) => outcome,
+            }
         };
         tokio::time::timeout(self.timeout, open)
             .await
             .unwrap_or_else(|_| Err(self.dialer.late(way, self.timeout).into()))
     }
+
+    /// One connection. `shown`: the key, if its first message is to have a tag.
+    async fn attempt(&self, way: &Address, hello: List, shown: Option<&Key>) -> Result<(Session, List), CallError> {
+        let stream = self.dialer.connect(way).await?;
+        let from = stream.local_addr().map_err(NetError::from)?.ip().to_canonical();
+        let opened = match shown {
+            None => Session::open(stream, hello, self.key.as_ref()).await,
+            Some(key) => Session::open_tagged(stream, hello, key).await,
+        };
+        opened.map_err(|error| match error {
+            SessionError::Net(NetError::Closed | NetError::Io(_)) => CallError::HungUp { from },
+            error => error.into(),
+        })
+    }
 }
 
 impl CallError {
+    /// Whether it is what a node does that does not know the address of its caller.
+    fn wants_tag(&self) -> bool {
+        match self {
+            Self::HungUp { .. } => true,
+            Self::Session(SessionError::Refused(refusal)) => tag::is_asked_for(refusal),
+            _ => false,
+        }
+    }
+
     /// Why a node is not reached at one address, while it is at another: hastmon runs there.
     pub(super) fn of_one_way(&self) -> String {
         match self {

@@ -289,3 +289,38 @@ fn who_listens_at_no_address_does_not_run_and_at_one_of_two_listens_elsewhere() 
         assert!(why.starts_with("hastmon does not listen at that address"), "{why}");
     });
 }
+
+/// How many pairs `noise` each first message of one call has, to a node that answers each of them so, or hangs up.
+async fn attempts(key: Option<Key>, refusal: Option<List>) -> Vec<usize> {
+    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
+    let address = listener.local_addr().unwrap().to_string().parse().unwrap();
+    let dialer = Dialer { source: None, own: Rc::default(), resolver: Resolver::new() };
+    let call = Call { dialer, address, key, hello: List::new().with_str("resource", "web"), timeout: PATIENCE };
+    let mut counts = Vec::new();
+    let serve = async {
+        for _ in 0..5 {
+            let (mut stream, _) = listener.accept().await.unwrap();
+            let first = MessageReader::taking(&[Version::V1], NETWORK_LIMIT).next(&mut stream).await.unwrap();
+            counts.push(first.pairs().filter(|(name, _)| *name == "noise").count());
+            if let Some(refusal) = refusal.clone() {
+                let _ = crate::session::refuse(stream, refusal).await;
+            }
+        }
+    };
+    tokio::select! {
+        opened = call.open() => assert!(opened.is_err()),
+        () = serve => {}
+    }
+    counts
+}
+
+#[test]
+fn a_tag_is_sent_once_and_only_after_the_other_side_has_hung_up_or_asked_for_it() {
+    run(async {
+        let refusal = List::new().with_str("errmsg", "no");
+        assert_eq!(attempts(Some(key("one")), None).await, [1, 2]);
+        assert_eq!(attempts(Some(key("one")), Some(refusal.clone().with_flag("tag_wanted", true))).await, [1, 2]);
+        assert_eq!(attempts(Some(key("one")), Some(refusal)).await, [1]);
+        assert_eq!(attempts(None, None).await, [0]);
+    });
+}

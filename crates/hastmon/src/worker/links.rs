@@ -220,9 +220,9 @@ impl Links {
 /// Why there is no session.
 #[derive(Debug, thiserror::Error)]
 enum JoinError {
-    /// It does not know us, as a rule: strangers are not listened to.
-    #[error("it closes the connection from {from} without an answer. {}", why_strange(from, called))]
-    HungUp { from: IpAddr, called: Vec<Address> },
+    /// It knows us neither by address nor by key, as a rule: strangers are not answered.
+    #[error("it closes the connection from {from} without an answer. {}", why_strange(from, called, *has_key))]
+    HungUp { from: IpAddr, called: Vec<Address>, has_key: bool },
     #[error(transparent)]
     Call(#[from] CallError),
     #[error(transparent)]
@@ -230,24 +230,30 @@ enum JoinError {
 }
 
 /// Why another node does not know this one. `called`: where the others expect it, by its own file.
-fn why_strange(from: &IpAddr, called: &[Address]) -> String {
+fn why_strange(from: &IpAddr, called: &[Address], has_key: bool) -> String {
     let ways: Vec<&Address> = called.iter().flat_map(Address::ways).collect();
     let is_elsewhere = !ways.is_empty() && ways.iter().all(|way| matches!(way.host, Host::Ip(ip) if ip != *from));
     let names = ways.iter().map(ToString::to_string).collect::<Vec<_>>().join(" or ");
-    if is_elsewhere {
-        return format!(
-            "The file here says that this node is {names}, and so do the others, as a rule: if it has moved, correct its address in the file, copy \
-             that to all nodes, and type there: hastmonctl reload"
-        );
-    }
     let known = if names.is_empty() {
         "its log says who may call".to_string()
     } else {
         format!("the file here says that it is {names}")
     };
+    if has_key {
+        return format!(
+            "As a rule the file there does not have this node yet, or has another secret: copy the file there, and type there: hastmonctl reload. Or it \
+             is being restarted, or is of a version that knows nodes by their addresses alone ({known})"
+        );
+    }
+    if is_elsewhere {
+        return format!(
+            "The file here says that this node is {names}, and so do the others, as a rule: if it has moved, correct its address in the file, copy \
+             that to all nodes, and type there: hastmonctl reload. With a `secret` it is heard from any address"
+        );
+    }
     format!(
         "As a rule the file there does not have this node yet: copy the file there, and type there: hastmonctl reload. Or it is being restarted, or \
-         knows this node by another address ({known})"
+         knows this node by another address ({known}); with a `secret` it is heard from any"
     )
 }
 
@@ -277,9 +283,10 @@ impl Caller {
     /// Opens a link of protocol 1; says who is at its other end.
     async fn join(self, hello: Hello) -> Result<(Line, String), JoinError> {
         let Self { called, dialer, address, key, timeout, .. } = self;
+        let has_key = key.is_some();
         let opened = Call { dialer, address, key, hello: hello.encode(), timeout }.open().await;
         let (line, answer) = opened.map_err(|error| match error {
-            CallError::HungUp { from } => JoinError::HungUp { from, called },
+            CallError::HungUp { from } => JoinError::HungUp { from, called, has_key },
             error => error.into(),
         })?;
         let welcome = Welcome::decode(&answer).map_err(NetError::from)?;
@@ -293,15 +300,18 @@ mod tests {
 
     #[test]
     fn a_node_that_others_do_not_have_in_their_file_yet_hears_what_to_do() {
-        let told = JoinError::HungUp { from: IpAddr::from([192, 0, 2, 1]), called: Vec::new() }.to_string();
+        let told =
+            JoinError::HungUp { from: IpAddr::from([192, 0, 2, 1]), called: Vec::new(), has_key: false }.to_string();
         let usual = "As a rule the file there does not have this node yet: copy the file there, and type there: hastmonctl reload.";
         assert!(
             told.starts_with("it closes the connection from 192.0.2.1 without an answer. ") && told.contains(usual),
             "{told}"
         );
         let called = ["192.0.2.7", "192.0.2.1"].map(|address| address.parse().unwrap());
-        let of = |called: &[Address]| why_strange(&IpAddr::from([192, 0, 2, 1]), called);
+        let of = |called: &[Address]| why_strange(&IpAddr::from([192, 0, 2, 1]), called, false);
         assert!(of(&called).starts_with(usual), "it calls from one of its addresses");
         assert!(of(&called[..1]).starts_with("The file here says that this node is 192.0.2.7"));
+        let with_key = why_strange(&IpAddr::from([192, 0, 2, 1]), &called[..1], true);
+        assert!(with_key.contains("another secret") && with_key.contains("it is 192.0.2.7"), "{with_key}");
     }
 }

@@ -2,6 +2,8 @@
 
 mod callers;
 mod control;
+mod elsewhere;
+mod gateway;
 pub(crate) mod names;
 mod secrets;
 mod slow;
@@ -26,10 +28,14 @@ const AT_ONCE: Duration = Duration::from_secs(4);
 
 /// A connection from one address of this host to another's port.
 fn knock(from: Ipv4Addr, to: SocketAddrV4) -> TcpStream {
-    let socket = socket_with(AddressFamily::INET, SocketType::STREAM, SocketFlags::CLOEXEC, None).unwrap();
-    bind(&socket, &SocketAddrV4::new(from, 0)).unwrap();
-    connect(&socket, &to).unwrap();
-    TcpStream::from(socket)
+    try_knock(from, to).unwrap()
+}
+
+fn try_knock(from: Ipv4Addr, to: SocketAddrV4) -> std::io::Result<TcpStream> {
+    let socket = socket_with(AddressFamily::INET, SocketType::STREAM, SocketFlags::CLOEXEC, None)?;
+    bind(&socket, &SocketAddrV4::new(from, 0))?;
+    connect(&socket, &to)?;
+    Ok(TcpStream::from(socket))
 }
 
 /// Whether the other side closes the connection within some time, whatever it says before.

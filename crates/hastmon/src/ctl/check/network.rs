@@ -144,8 +144,13 @@ pub(super) fn look_at_calls(
         } else {
             format!("Set `listen {known_as}` in `on {own}`, or add {source} to the `friends` of the others")
         };
+        let follows = if resource.key.is_some() {
+            "they take its calls by the secret alone, which must be long and random for that"
+        } else {
+            "they refuse its calls"
+        };
         found.warning(format!(
-            "this host calls {remote} from {source}, and the other nodes know it as {known_as}: they refuse its calls. {what_to_do}"
+            "this host calls {remote} from {source}, and the other nodes know it as {known_as}: {follows}. {what_to_do}"
         ));
     }
 }

@@ -6,6 +6,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use hastmon_core::time::Instant;
+use hastmon_core::wire::nv::List;
 use tokio::net::{TcpListener, TcpStream, UnixStream};
 use tokio::sync::{mpsc, oneshot};
 
@@ -23,6 +24,8 @@ const TELL_AGAIN: Duration = Duration::from_secs(60);
 #[derive(Debug)]
 pub(in crate::daemon) enum Accepted {
     Network(TcpStream, SocketAddr),
+    /// At an address that is not in the file, with its first message.
+    Unknown(TcpStream, SocketAddr, List),
     Control(UnixStream),
     Metrics(TcpStream),
 }

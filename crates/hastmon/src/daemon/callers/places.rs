@@ -27,6 +27,8 @@ pub(super) enum Whose {
     Control,
     /// All at an address of the configuration.
     Address(IpAddr),
+    /// A node that has shown its key at another address. Several may be behind one translator.
+    Node(IpAddr, String),
 }
 
 impl Whose {
@@ -34,7 +36,7 @@ impl Whose {
     pub(super) const fn address(&self) -> Option<IpAddr> {
         match self {
             Self::Control => None,
-            Self::Address(address) => Some(*address),
+            Self::Address(address) | Self::Node(address, _) => Some(*address),
         }
     }
 }
@@ -85,8 +87,32 @@ impl Places {
         is_free.then(|| Slot { _count: Rc::clone(&self.collectors), address: None })
     }
 
+    /// Descriptors that callers on the network could have, and do not use.
+    pub(super) fn spare(&self) -> usize {
+        self.most.saturating_sub(self.on_network())
+    }
+
     fn on_network(&self) -> usize {
         let counts = self.counts.iter().filter(|(whose, _)| whose.address().is_some());
         counts.map(|(_, count)| Rc::strong_count(count) - 1).sum()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_node_behind_one_address_has_places_for_all_its_resources() {
+        let mut places = Places::new(Some(20_000));
+        let gateway = IpAddr::from([192, 0, 2, 1]);
+        let mut taken = Vec::new();
+        for node in ["b", "c"].map(|node| Whose::Node(gateway, node.to_string())) {
+            taken.extend((0..5000).map_while(|_| places.take(&node, 1000).ok()));
+        }
+        assert_eq!(taken.len(), 2 * (PER_ADDRESS + PER_RESOURCE * 1000));
+        assert_eq!(places.spare(), 10_000 - taken.len());
+        drop(taken);
+        assert_eq!(places.spare(), 10_000);
     }
 }

@@ -1,0 +1,199 @@
+//! The tag of a first message of protocol 1: by it a node shows that it has the key before it is answered. An answer would let its caller guess the
+//! secret at home, so who calls from an address that is not in the file gets none without.
+//!
+//! Decides how it stands in a message, whether it is right, and whether it is new; never what it allows. It is HMAC-SHA256 under the secret, of all other
+//! pairs: node, resource, and the Noise message with its fresh public key. Whoever reads it can guess the secret as well, so it is sent only when a call
+//! without it has failed.
+//!
+//! It is a second pair of the name `noise`, and the last of the message. All versions leave each pair of that name out of the prologue, and read the first
+//! one alone: under any other name the Noise message would depend on the tag that depends on it.
+
+use alloc::collections::{BTreeSet, VecDeque};
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use sha2::{Digest, Sha256};
+use subtle::ConstantTimeEq;
+use zeroize::Zeroizing;
+
+use super::nv::{List, Value};
+use crate::config::Key;
+
+/// The field of a Noise message.
+pub const NOISE: &str = "noise";
+/// The field of a refusal that a tag would have prevented.
+const WANTED: &str = "tag_wanted";
+/// Stands before what is covered, so that nothing else that is made of the secret can serve as a tag.
+const PURPOSE: &[u8] = b"hastmon protocol 1 first message";
+/// Bytes of the tag of one secret. While a secret is being changed there are two.
+const SIZE: usize = 32;
+/// The bytes that SHA-256 takes in at once.
+const BLOCK: usize = 64;
+/// Messages that are remembered: those of a thousand resources, from four nodes over two networks, twice. About half a MiB, and only nodes that have the key
+/// can fill it.
+const MAX_SEEN: usize = 16_384;
+
+/// What the first message of a caller at an unknown address shows.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Shown {
+    /// It is this node of the resource, and has the key.
+    Key(String),
+    /// It calls as a node with a key does at its first attempt: if it is one, it is back at once with a tag.
+    NoTagYet,
+    /// It is a stranger.
+    Nothing,
+}
+
+/// Adds the tag to a first message that has its Noise message.
+#[must_use]
+pub fn add(first: List, key: &Key) -> List {
+    let covered = first.encode();
+    let tags: Vec<u8> = key.secrets().flat_map(|secret| hmac(secret.as_bytes(), &[PURPOSE, &covered])).collect();
+    first.with_u8s(NOISE, &tags)
+}
+
+/// Whether a first message has a Noise message, and no tag.
+pub(crate) fn is_missing(first: &List) -> bool {
+    first.pairs().filter(|(name, _)| *name == NOISE).count() == 1
+}
+
+/// Names a first message whose tag was made with one of the secrets; `None`: it was not.
+pub(crate) fn verify(first: &List, key: &Key) -> Option<u64> {
+    let (NOISE, Value::U8s(tags)) = first.pairs().last()? else { return None };
+    let others = first.pairs().take(first.pairs().len() - 1);
+    let covered = others.fold(List::new(), |list, (name, value)| list.with(name, value.clone()));
+    if !is_missing(&covered) || ![SIZE, 2 * SIZE].contains(&tags.len()) {
+        return None;
+    }
+    let covered = covered.encode();
+    let mut is_right = subtle::Choice::from(0);
+    for secret in key.secrets() {
+        let expected = hmac(secret.as_bytes(), &[PURPOSE, &covered]);
+        tags.chunks(SIZE).for_each(|tag| is_right |= tag.ct_eq(&expected));
+    }
+    // Not by its tags: of two anybody can change the order, or leave one out.
+    let name = || Sha256::digest(&covered).first_chunk().copied().map(u64::from_le_bytes);
+    bool::from(is_right).then(name)?
+}
+
+/// Adds to a refusal that the caller may try again with a tag.
+pub(crate) fn ask_for(refusal: List) -> List {
+    refusal.with_flag(WANTED, true)
+}
+
+/// Whether a refusal says so.
+pub fn is_asked_for(refusal: &List) -> bool {
+    refusal.flag(WANTED)
+}
+
+/// The latest first messages whose tags were right: each is good once, so that a recording is worth nothing.
+#[derive(Debug, Default)]
+pub struct Seen {
+    all: BTreeSet<u64>,
+    /// The same, the oldest first.
+    order: VecDeque<u64>,
+}
+
+impl Seen {
+    /// Whether it comes for the first time.
+    pub(crate) fn is_new(&mut self, name: u64) -> bool {
+        if !self.all.insert(name) {
+            return false;
+        }
+        if self.order.len() == MAX_SEEN {
+            self.order.pop_front().map(|oldest| self.all.remove(&oldest));
+        }
+        self.order.push_back(name);
+        true
+    }
+}
+
+/// HMAC-SHA256 (RFC 2104). Leaves no copy of the secret behind.
+fn hmac(secret: &[u8], parts: &[&[u8]]) -> [u8; SIZE] {
+    let mut hash = Sha256::new();
+    let mut block = Zeroizing::new([0; BLOCK]);
+    if secret.len() > BLOCK {
+        hash.update(secret);
+        block.iter_mut().zip(hash.finalize_reset()).for_each(|(to, byte)| *to = byte);
+    } else {
+        block.iter_mut().zip(secret).for_each(|(to, byte)| *to = *byte);
+    }
+    let mut keyed = |pad: u8, parts: &[&[u8]]| -> [u8; SIZE] {
+        // Byte by byte, it also takes the place of what the hash has kept of a long secret.
+        block.iter().for_each(|byte| hash.update([byte ^ pad]));
+        parts.iter().for_each(|part| hash.update(part));
+        hash.finalize_reset().into()
+    };
+    let inner = keyed(0x36, parts);
+    keyed(0x5c, &[&inner])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::{Algorithm, Secret};
+    use alloc::format;
+
+    fn key(secret: &str, former: Option<&str>) -> Key {
+        let of = |text: &str| Secret::new(Zeroizing::new(text.into()));
+        Key { former: former.map(of), ..Key::new(Algorithm::Sha256, of(secret)) }
+    }
+
+    fn first(node: &str, resource: &str, noise: u8) -> List {
+        List::new().with_str("node", node).with_str("resource", resource).with_u8s(NOISE, &[noise; 48])
+    }
+
+    fn tags(tagged: &List) -> Vec<u8> {
+        let Some((_, Value::U8s(tags))) = tagged.pairs().last() else { panic!("no tag") };
+        tags.to_vec()
+    }
+
+    #[test]
+    fn the_mac_is_that_of_rfc_4231() {
+        let hex = |mac: [u8; SIZE]| mac.map(|byte| format!("{byte:02x}")).concat();
+        assert_eq!(
+            hex(hmac(b"Jefe", &[b"what do ya want ", b"for nothing?"])),
+            "5bdcc146bf60754e6a042426089575c75a003f089d2739839dec58b964ec3843"
+        );
+        assert_eq!(
+            hex(hmac(&[0xaa; 131], &[b"Test Using Larger Than Block-Size Key - Hash Key First"])),
+            "60e431591ee0b67f0d8a26aacbf5b77f8e0bc6213728c5140546040f0ee37f54"
+        );
+    }
+
+    #[test]
+    fn a_tag_is_good_for_its_secret_node_resource_and_noise_message_alone() {
+        let one = key("one", None);
+        let tagged = List::decode(&add(first("b", "web", 1), &one).encode()).unwrap();
+        assert!(verify(&tagged, &one).is_some() && !is_missing(&tagged));
+        assert_eq!(tagged.u8s(NOISE), Some(&[1; 48][..]), "who knows no tags reads the Noise message");
+        assert_eq!(verify(&tagged, &key("two", None)), None);
+        let tag = tags(&tagged);
+        let more = first("b", "web", 1).with_u8("joins", 1);
+        for other in [first("c", "web", 1), first("b", "db", 1), first("b", "web", 2), more] {
+            assert_eq!(verify(&other.with_u8s(NOISE, &tag), &one), None);
+        }
+        for wrong in [&[][..], &tag[..1], &tag[..SIZE - 1], &tag.repeat(3)] {
+            assert_eq!(verify(&first("b", "web", 1).with_u8s(NOISE, wrong), &one), None);
+        }
+        assert_eq!((verify(&List::new(), &one), verify(&tagged.with_u8("behind", 1), &one)), (None, None));
+    }
+
+    #[test]
+    fn the_secret_before_counts_on_either_side_and_makes_no_new_message_of_an_old_one() {
+        let (old, new) = (key("one", None), key("two", Some("one")));
+        let names = [(&old, &new), (&new, &old), (&new, &new), (&key("three", Some("one")), &new)]
+            .map(|(caller, called)| verify(&add(first("b", "web", 1), caller), called).unwrap());
+        assert_eq!(names, [names[0]; 4]);
+        assert_eq!(verify(&add(first("b", "web", 1), &old), &key("two", None)), None);
+    }
+
+    #[test]
+    fn only_the_latest_messages_are_remembered() {
+        let mut seen = Seen::default();
+        let most = MAX_SEEN as u64;
+        assert!((0..=most).all(|name| seen.is_new(name)));
+        assert!((1..=most).all(|name| !seen.is_new(name)));
+        assert_eq!((seen.all.len(), seen.order.len(), seen.is_new(0)), (MAX_SEEN, MAX_SEEN, true));
+    }
+}

@@ -1,0 +1,92 @@
+//! A translator of addresses on loopback: what is sent to one address it passes on to another, from its own. It notes how each connection begins.
+
+use std::io::{Read, Write};
+use std::net::{Ipv4Addr, Shutdown, SocketAddrV4, TcpListener, TcpStream};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+use std::thread;
+
+use hastmon_core::wire::frame::HEADER_SIZE;
+use hastmon_core::wire::nv::List;
+
+use super::try_knock;
+
+/// A first message, as it was sent.
+#[derive(Clone, Debug)]
+pub(super) struct First {
+    pub(super) bytes: Vec<u8>,
+    pub(super) list: List,
+    pub(super) is_answered: bool,
+}
+
+#[derive(Default)]
+struct Shared {
+    is_off: AtomicBool,
+    firsts: Mutex<Vec<First>>,
+    /// Both ends of what was answered.
+    streams: Mutex<Vec<TcpStream>>,
+}
+
+/// It ends with this, and its connections with it.
+pub(super) struct Gateway {
+    outside: SocketAddrV4,
+    shared: Arc<Shared>,
+}
+
+impl Gateway {
+    pub(super) fn new(outside: SocketAddrV4, own: Ipv4Addr, inside: SocketAddrV4) -> Self {
+        let (listener, shared) = (TcpListener::bind(outside).unwrap(), Arc::<Shared>::default());
+        let all = Arc::clone(&shared);
+        thread::spawn(move || {
+            for caller in listener.incoming().take_while(|_| !all.is_off.load(Ordering::SeqCst)).flatten() {
+                let all = Arc::clone(&all);
+                thread::spawn(move || pass(caller, try_knock(own, inside).ok()?, &all).ok());
+            }
+        });
+        Self { outside, shared }
+    }
+
+    pub(super) fn firsts(&self) -> Vec<First> {
+        self.shared.firsts.lock().unwrap().clone()
+    }
+}
+
+impl Drop for Gateway {
+    fn drop(&mut self) {
+        self.shared.is_off.store(true, Ordering::SeqCst);
+        // Its thread waits for a caller.
+        let _ = TcpStream::connect(self.outside);
+        self.shared.streams.lock().unwrap().iter().for_each(|stream| _ = stream.shutdown(Shutdown::Both));
+    }
+}
+
+/// A whole message with its frame, and what it says.
+pub(super) fn message(mut stream: &TcpStream) -> std::io::Result<(Vec<u8>, List)> {
+    let mut bytes = vec![0; HEADER_SIZE];
+    stream.read_exact(&mut bytes)?;
+    bytes.resize(HEADER_SIZE + u32::from_le_bytes(bytes[1..].try_into().unwrap()) as usize, 0);
+    stream.read_exact(&mut bytes[HEADER_SIZE..])?;
+    let list = List::decode(&bytes[HEADER_SIZE..]).unwrap();
+    Ok((bytes, list))
+}
+
+fn pass(caller: TcpStream, mut called: TcpStream, shared: &Shared) -> std::io::Result<()> {
+    caller.set_nodelay(true)?;
+    called.set_nodelay(true)?;
+    let (bytes, list) = message(&caller)?;
+    called.write_all(&bytes)?;
+    let is_answered = called.peek(&mut [0]).is_ok_and(|size| size > 0);
+    shared.firsts.lock().unwrap().push(First { bytes, list, is_answered });
+    if is_answered {
+        shared.streams.lock().unwrap().extend([caller.try_clone()?, called.try_clone()?]);
+        let copy = |mut from: &TcpStream, mut to: &TcpStream| {
+            let _ = std::io::copy(&mut from, &mut to);
+            let _ = to.shutdown(Shutdown::Both);
+        };
+        thread::scope(|scope| {
+            scope.spawn(|| copy(&caller, &called));
+            copy(&called, &caller);
+        });
+    }
+    Ok(())
+}
