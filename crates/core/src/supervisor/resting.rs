@@ -26,6 +26,12 @@ impl Supervisor {
         missing.map(|(node, _)| node).any(|node| self.peers.has_just_come(now, node, span))
     }
 
+    /// Until when the worker has said that it holds the lease.
+    #[cfg(test)]
+    pub(crate) const fn lease_until(&self) -> Option<Instant> {
+        self.lease_until
+    }
+
     /// The worker has been told to rest, and says whether it does.
     pub(crate) fn on_rest(&mut self, now: Instant) {
         self.latest.rests = Rests::Asked;

@@ -243,6 +243,7 @@ impl Fuzz {
                 Action::Event(_) | Action::Watch { .. } => {}
                 Action::Say(..)
                 | Action::Tell(ToDaemon::Ask(_))
+                | Action::Tell(ToDaemon::Awaits(_))
                 | Action::Tell(ToDaemon::Release(_))
                 | Action::Tell(ToDaemon::Won(_))
                 | Action::Tell(ToDaemon::HandOverRefused(_))
