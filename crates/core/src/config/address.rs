@@ -162,7 +162,7 @@ impl Address {
     }
 
     /// The same for addresses that lead to the same place, as far as that can be seen without looking a name up.
-    pub(super) fn place(&self) -> String {
+    pub(crate) fn place(&self) -> String {
         match &self.host {
             Host::Ip(ip) => format!("{ip} {}", self.port),
             Host::Name(name) => format!("{} {}", name.to_ascii_lowercase(), self.port),

@@ -202,9 +202,14 @@ fn keyed(secret: &str) -> (DaemonBench, Key) {
     (bench, key)
 }
 
+/// The hello of a worker whose file has its node at this address.
+fn hello_at(node: &str, address: &str) -> List {
+    tag::with_called(DaemonBench::hello_of(node, Role::Secondary, 1).encode(), &[address.parse().unwrap()])
+}
+
 /// The first messages of a worker, a trunk and an inquiry, without a tag.
 fn firsts(node: &str) -> [List; 3] {
-    let hello = DaemonBench::hello_of(node, Role::Secondary, 1).encode();
+    let hello = hello_at(node, if node == "c" { "10.0.0.3" } else { "10.0.0.2" });
     let [version, node, resource] = ["1", node, RESOURCE].map(ToString::to_string);
     let greeting = Greeting { version: version.clone(), node: node.clone(), resource: resource.clone() }.encode();
     [hello, greeting, Inquiry { version, node, resource }.encode()].map(|first| first.with_u8s(tag::NOISE, &[7; 48]))
@@ -237,6 +242,19 @@ fn a_caller_at_an_unknown_address_is_a_node_only_by_its_name_and_a_tag_that_is_r
         );
         assert!(!is_welcome_from(&mut bench, 999, ELSEWHERE, tagged));
     }
+}
+
+#[test]
+fn a_host_that_was_replaced_gets_no_votes_though_it_has_the_name_and_the_key() {
+    let (mut bench, key) = keyed("one");
+    let tagged = |hello: List| tag::add(hello.with_u8s(tag::NOISE, &[7; 48]), &key);
+    let silent = DaemonBench::hello_of("b", Role::Secondary, 1).encode();
+    for (conn, hello) in (900..).zip([hello_at("b", ELSEWHERE), hello_at("b", "10.0.0.2:1"), silent]) {
+        assert!(!is_welcome_from(&mut bench, conn, ELSEWHERE, tagged(hello)));
+        let (refusal, _) = bench.reply_to(ConnId(conn)).unwrap();
+        assert!(refusal.str("errmsg").unwrap().contains("If that host is a former b, turn hastmon off there"));
+    }
+    assert!(is_welcome_from(&mut bench, 910, ELSEWHERE, tagged(hello_at("b", "10.0.0.2"))));
 }
 
 #[test]

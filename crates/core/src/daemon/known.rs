@@ -12,6 +12,7 @@ use crate::config::{Address, Host, Key};
 use crate::event::Event;
 use crate::supervisor::Supervisor;
 use crate::wire::nv::List;
+use crate::wire::peer::Hello;
 use crate::wire::session::Answer;
 use crate::wire::tag::{self, Seen, Shown};
 
@@ -110,7 +111,7 @@ impl Daemon {
     }
 
     /// The same for a node with its first message, which may show the key instead: then the address is that which it calls from.
-    pub(super) fn known_node(&self, name: &str, caller: IpAddr, first: &List) -> Option<(usize, Address)> {
+    fn known_node(&self, name: &str, caller: IpAddr, first: &List) -> Option<(usize, Address)> {
         self.known_caller(name, caller).or_else(|| {
             tag::verify(first, self.claimed(first)?.1)?;
             let address = match caller.to_canonical() {
@@ -119,6 +120,28 @@ impl Daemon {
             };
             Some((self.find(name)?.0, address.parse().ok()?))
         })
+    }
+
+    /// The same for a worker, which may be given votes. One that only its key lets in must have its node where the file here has it: a host that was
+    /// replaced has the name and the key still, and two hosts would get the votes of one node.
+    pub(super) fn known_worker(&self, hello: &Hello, caller: IpAddr, first: &List) -> Result<(usize, Address), String> {
+        let Hello { node, resource, .. } = hello;
+        if let Some(known) = self.known_caller(resource, caller) {
+            return Ok(known);
+        }
+        let known = self.known_node(resource, caller, first).zip(self.find(resource));
+        let (known, (_, supervisor)) = known.ok_or_else(|| self.not_known(resource, caller))?;
+        let settings = supervisor.settings();
+        let may_be_its = |address: &&Address| settings.node_at(address).is_none_or(|named| named == node);
+        if settings.addresses().filter(may_be_its).any(|address| tag::is_called_at(first, address)) {
+            return Ok(known);
+        }
+        Err(alloc::format!(
+            "the files of {here} and of the host at {caller} have different addresses for {node}. If that host is a former {node}, turn hastmon off \
+             there; if it is the right one, copy one file to all nodes, and type there: hastmonctl reload",
+            here = self.config.node,
+            caller = caller.to_canonical(),
+        ))
     }
 
     /// The resource for which the daemon of a node calls, if it may.

@@ -124,16 +124,13 @@ impl Daemon {
         };
         let Caller::Network { peer, .. } = caller else { return pass.close(conn) };
         let name = hello.resource.clone();
-        let outcome = match self.known_node(&name, peer.ip(), message) {
-            None => Err(self.not_known(&name, peer.ip())),
-            Some((at, remote)) => {
-                let mut cx = Context { now: pass.now, common: &mut self.common, out: &mut *pass.out };
-                match self.resources.touch(at) {
-                    Some(supervisor) => supervisor.on_hello(&mut cx, conn, remote, hello, VERSION),
-                    None => Err("it is being removed".to_string()),
-                }
+        let outcome = self.known_worker(&hello, peer.ip(), message).and_then(|(at, remote)| {
+            let mut cx = Context { now: pass.now, common: &mut self.common, out: &mut *pass.out };
+            match self.resources.touch(at) {
+                Some(supervisor) => supervisor.on_hello(&mut cx, conn, remote, hello, VERSION),
+                None => Err("it is being removed".to_string()),
             }
-        };
+        });
         match outcome {
             Ok(()) => _ = self.sessions.insert(conn, Session { resource: name, spoken_for_over: None }),
             Err(why) => pass.refuse_hello(conn, &caller, &alloc::format!("connection for {name}: "), why),

@@ -17,12 +17,14 @@ use subtle::ConstantTimeEq;
 use zeroize::Zeroizing;
 
 use super::nv::{List, Value};
-use crate::config::Key;
+use crate::config::{Address, Key};
 
 /// The field of a Noise message.
 pub const NOISE: &str = "noise";
 /// The field of a refusal that a tag would have prevented.
 const WANTED: &str = "tag_wanted";
+/// The field of a worker's hello that says where its own file has its node.
+const CALLED: &str = "called";
 /// Stands before what is covered, so that nothing else that is made of the secret can serve as a tag.
 const PURPOSE: &[u8] = b"hastmon protocol 1 first message";
 /// Bytes of the tag of one secret. While a secret is being changed there are two.
@@ -50,6 +52,19 @@ pub fn add(first: List, key: &Key) -> List {
     let covered = first.encode();
     let tags: Vec<u8> = key.secrets().flat_map(|secret| hmac(secret.as_bytes(), &[PURPOSE, &covered])).collect();
     first.with_u8s(NOISE, &tags)
+}
+
+/// Adds to a worker's hello where its own file has its node. Name and key are those of a host that was replaced, too: this tells it from its successor.
+#[must_use]
+pub fn with_called(hello: List, called: &[Address]) -> List {
+    let places: Vec<String> = called.iter().flat_map(Address::ways).map(Address::place).collect();
+    hello.with_str(CALLED, &places.join(","))
+}
+
+/// Whether the file of a caller has its node at this address.
+pub(crate) fn is_called_at(hello: &List, address: &Address) -> bool {
+    let places = hello.str(CALLED).unwrap_or_default();
+    address.ways().map(Address::place).any(|place| places.split(',').any(|said| said == place))
 }
 
 /// Whether a first message has a Noise message, and no tag.

@@ -17,6 +17,7 @@ use hastmon_core::types::Role;
 use hastmon_core::ways::Report;
 use hastmon_core::wire::nv::List;
 use hastmon_core::wire::peer::{Heard, Hello, PROTOCOLS, Said, Welcome};
+use hastmon_core::wire::tag;
 use hastmon_core::worker::{Input, LinkEvent, LinkId};
 use tokio::sync::{Semaphore, mpsc};
 use tokio::task::{AbortHandle, JoinHandle};
@@ -284,7 +285,8 @@ impl Caller {
     async fn join(self, hello: Hello) -> Result<(Line, String), JoinError> {
         let Self { called, dialer, address, key, timeout, .. } = self;
         let has_key = key.is_some();
-        let opened = Call { dialer, address, key, hello: hello.encode(), timeout }.open().await;
+        let hello = if has_key { tag::with_called(hello.encode(), &called) } else { hello.encode() };
+        let opened = Call { dialer, address, key, hello, timeout }.open().await;
         let (line, answer) = opened.map_err(|error| match error {
             CallError::HungUp { from } => JoinError::HungUp { from, called, has_key },
             error => error.into(),

@@ -184,8 +184,8 @@ fn hello_of_b(resource: &str) -> Hello {
 }
 
 /// What a worker of b says at its second attempt.
-fn tagged_hello(resource: &str) -> Vec<u8> {
-    let hello = hello_of_b(resource).encode();
+fn tagged_hello(lab: &Lab, resource: &str) -> Vec<u8> {
+    let hello = tag::with_called(hello_of_b(resource).encode(), &[lab.listens("b").to_string().parse().unwrap()]);
     let prologue = [b"hastmon protocol 1".as_slice(), &hello.encode()].concat();
     let builder = snow::Builder::new("Noise_NNpsk2_25519_ChaChaPoly_SHA256".parse().unwrap());
     let mut noise = [0; 48];
@@ -204,7 +204,7 @@ fn the_workers_of_more_resources_than_strangers_have_places_are_all_answered_at_
     let call = |name: &String| {
         let mut stream = knock(lab.ip("x"), lab.listens("a"));
         stream.set_read_timeout(Some(PATIENCE)).unwrap();
-        stream.write_all(&tagged_hello(name)).unwrap();
+        stream.write_all(&tagged_hello(&lab, name)).unwrap();
         stream
     };
     let calls: Vec<TcpStream> = names.iter().map(call).collect();
