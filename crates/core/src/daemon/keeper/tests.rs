@@ -256,7 +256,8 @@ fn a_status_that_takes_too_long_is_the_workers_to_mind() {
 
 #[test]
 fn who_begins_to_rest_is_heard_at_the_next_heartbeat_and_then_at_every_third() {
-    let mut bench = resting_with(Role::Secondary, &Duties { beats: 3, status: None, ..duties(Role::Secondary) });
+    let duties = Duties { beats: 3, status: None, ..duties(Role::Secondary) };
+    let mut bench = rest(DaemonBench::with_lease("", "auto_takeover off"), Role::Secondary, &duties);
     let spoke: Vec<bool> = (0..7)
         .map(|_| {
             bench.take();
