@@ -17,7 +17,7 @@ use hastmon_parts::sequence::{self, Named};
 use hastmon_parts::{Part as _, State, VARIABLE};
 
 use crate::os::{process::self_program, title};
-use crate::script::why_not_started;
+use crate::script::file::why_not_started;
 
 /// The title of this process, exactly, which nothing else has.
 pub const TITLE: &str = "hastmon parts";

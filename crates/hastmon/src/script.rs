@@ -5,17 +5,15 @@ pub(crate) mod file;
 pub(crate) mod output;
 
 use std::io;
-use std::path::Path;
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
 use hastmon_core::config::Program;
 use hastmon_core::hooks::Exit;
 use hastmon_core::types::Role;
-use rustix::io::Errno;
 use tokio::process::Command;
 
-use self::file::ScriptFile;
+pub(crate) use self::file::why_not_started;
 use crate::parts;
 
 /// The script of a resource with its environment, without arguments: in a process group of its own, with nothing to read.
@@ -45,27 +43,6 @@ pub(crate) fn prepare(
         .stdin(Stdio::null())
         .process_group(0);
     Ok(command)
-}
-
-/// Which file, what the system says, and what to look at.
-pub(crate) fn why_not_started(exec: &str, error: &io::Error) -> String {
-    // The kernel says NOENT of an interpreter, too, and of one with a CR at the end of its name.
-    if matches!(Errno::from_io_error(error), Some(Errno::NOENT | Errno::NOEXEC))
-        && let Some(fault) = ScriptFile::read(Path::new(exec)).ok().and_then(|script| script.fault())
-    {
-        return format!("{exec}: {fault}");
-    }
-    let hint = match Errno::from_io_error(error) {
-        Some(Errno::NOENT) => "; does it exist?",
-        Some(Errno::ACCESS) => "; is it executable (chmod +x), and its file system not mounted noexec?",
-        Some(Errno::NOEXEC) => "; is it a program for this system?",
-        Some(Errno::AGAIN) => "; no more processes may be started (ulimit -u, pids.max)",
-        Some(Errno::NOMEM) => "; there is not enough memory for another process",
-        Some(Errno::MFILE | Errno::NFILE) => "; no more files may be opened (ulimit -n)",
-        Some(Errno::TXTBSY) => "; somebody is writing to it (replace it with mv, not with cp)",
-        _ => "",
-    };
-    format!("{exec}: {error}{hint}")
 }
 
 /// How a process has ended that was waited for.

@@ -1,5 +1,4 @@
-//! What is wrong with a script that exists and may be run, and does not work nevertheless: how it was saved, and its first line. Looks at the file;
-//! never runs it.
+//! What is wrong with a script that does not start: what the system says, how it was saved, and its first line. Looks at the file; never runs it.
 
 use std::borrow::Cow;
 use std::fs::File;
@@ -7,6 +6,7 @@ use std::io::{self, Read as _};
 use std::path::Path;
 
 use rustix::fs::{Access, access};
+use rustix::io::Errno;
 
 /// How much of a script is looked at, in bytes. Editors save all lines in the same way.
 const MAX_READ: u64 = 64 << 10;
@@ -93,6 +93,27 @@ fn fault_of(text: &[u8], exists: impl Fn(&str) -> bool) -> Option<Fault> {
     let line = command.split(|byte| *byte == b'\n').next().unwrap_or_default();
     let interpreter = String::from_utf8_lossy(line).split_ascii_whitespace().next().unwrap_or_default().to_string();
     (!exists(&interpreter)).then_some(Fault::NoInterpreter(interpreter))
+}
+
+/// Which file, what the system says, and what to look at.
+pub(crate) fn why_not_started(exec: &str, error: &io::Error) -> String {
+    // The kernel says NOENT of an interpreter, too, and of one with a CR at the end of its name.
+    if matches!(Errno::from_io_error(error), Some(Errno::NOENT | Errno::NOEXEC))
+        && let Some(fault) = ScriptFile::read(Path::new(exec)).ok().and_then(|script| script.fault())
+    {
+        return format!("{exec}: {fault}");
+    }
+    let hint = match Errno::from_io_error(error) {
+        Some(Errno::NOENT) => "; does it exist?",
+        Some(Errno::ACCESS) => "; is it executable (chmod +x), and its file system not mounted noexec?",
+        Some(Errno::NOEXEC) => "; is it a program for this system?",
+        Some(Errno::AGAIN) => "; no more processes may be started (ulimit -u, pids.max)",
+        Some(Errno::NOMEM) => "; there is not enough memory for another process",
+        Some(Errno::MFILE | Errno::NFILE) => "; no more files may be opened (ulimit -n)",
+        Some(Errno::TXTBSY) => "; somebody is writing to it (replace it with mv, not with cp)",
+        _ => "",
+    };
+    format!("{exec}: {error}{hint}")
 }
 
 #[cfg(test)]
