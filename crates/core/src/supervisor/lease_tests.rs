@@ -361,12 +361,15 @@ fn a_worker_that_is_told_to_end_before_it_has_its_process_gets_all_its_time_from
 }
 
 #[test]
-fn a_secondarys_worker_that_is_silent_is_only_told_of() {
+fn a_secondarys_worker_that_is_silent_is_told_of_long_before_it_is_replaced() {
+    let is_killed = |bench: &DaemonBench| bench.actions.iter().any(|action| matches!(action, Action::KillWorker(_)));
     let mut bench = of(Role::Secondary, "", "");
     bench.worker_begins();
-    bench.wait(s(10));
-    assert!(!bench.actions.iter().any(|action| matches!(action, Action::KillWorker(_))));
+    bench.wait(s(9));
+    assert!(!is_killed(&bench));
     assert!(bench.told().iter().any(|event| matches!(event, Event::WorkerStuck { .. })));
+    bench.wait(s(1));
+    assert!(is_killed(&bench));
 }
 
 #[test]

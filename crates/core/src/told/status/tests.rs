@@ -179,7 +179,7 @@ fn a_node_that_is_away_is_named_with_what_may_not_fail_now() {
     let mut bench =
         of(Role::Secondary, |_| LeaseReport { in_reach: 1, missing: missing(&["b", "c"]), ..report(None, None) });
     assert_eq!(told(&bench).text, "1 of 3 votes, without b and c: too few; look at the network of this host first");
-    let conn = bench.hello("10.0.0.2", DaemonBench::hello_of("b", Role::Primary, 100));
+    let conn = bench.hello("b", DaemonBench::hello_of("b", Role::Primary, 100));
     bench.give(crate::daemon::Input::Gone { conn, why: Some("the keys differ".to_string()) });
     assert_eq!(told(&bench).text, "1 of 3 votes, without b and c: too few", "b calls, with another secret");
 }
