@@ -1,6 +1,6 @@
 //! The main daemon's side of one resource: its state, and what is due when. In the folder each file decides one thing: the role (`role.rs`, `turn.rs`), a
-//! takeover (`notice.rs`, `takeover.rs`), complaints (`watchdog.rs`), the life of the worker (`process.rs`), the vote of this node (`peers.rs`). No hook
-//! is run and no lease is held here: those are the worker's.
+//! takeover (`notice.rs`, `takeover.rs`), complaints (`watchdog.rs`), the life of the worker (`process.rs`, `liveness.rs`, `ends.rs`), the vote of this
+//! node (`peers.rs`). No hook is run and no lease is held here: those are the worker's.
 
 use alloc::boxed::Box;
 use alloc::string::String;

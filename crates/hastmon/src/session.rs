@@ -9,6 +9,8 @@
 //!   {noise: list}, with a key only            ──▶  the caller has the key; empty, or `another`: its file has another one
 //!   {noise: list} or list                    ◀──▶  {noise: list} or list
 //! ```
+//! From an address that the other file does not have, the first message is sent again with a tag ([`hastmon_core::wire::tag`]).
+//!
 //! What is said in plain proves nothing. A refusal, above all, is a reason to log and to try again later, never to change anything.
 
 mod noise;

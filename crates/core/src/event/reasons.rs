@@ -42,10 +42,8 @@ pub enum WorkerFault {
     /// It was told to end, and its time for that is over.
     #[error("does not end within its time: killing it")]
     DoesNotEnd,
-    /// It is a primary's, and says nothing for about as long as a lease lasts: another one must see to the resource in time.
-    #[error(
-        "has said nothing for about as long as a lease lasts: killing it, another one takes its place; this machine may be overloaded"
-    )]
+    /// It stands still: a primary's for about a lease, any other for ten seconds or more. Another one must see to the resource in time.
+    #[error("has said nothing for too long: killing it, another one takes its place; this machine may be overloaded")]
     Silent,
 }
 

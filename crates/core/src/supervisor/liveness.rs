@@ -1,4 +1,4 @@
-//! A worker that stands still: decides when its silence is told, and when it is killed so that another one renews its lease.
+//! A worker that stands still: decides when its silence is told, and when it is killed so that another one renews its lease, or can take over.
 
 use super::{Context, Process, Rests, Supervisor};
 use crate::daemon::action::Action;

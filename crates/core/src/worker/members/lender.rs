@@ -1,4 +1,4 @@
-//! All that the roles may ask about the lease. Votes answer these questions; a lock service that lends the lease would answer the same ones.
+//! What the roles ask about the lease that is held. Votes answer these questions; a lock service that lends the lease would answer the same ones.
 //! Nobody outside of `members` sees the claim.
 
 use super::Members;
