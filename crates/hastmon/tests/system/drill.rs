@@ -39,7 +39,7 @@ fn drill_when_ready(lab: &Lab, node: &str, arguments: &[&str]) -> Output {
     let mut last = None;
     wait_for("the drill is not refused", || {
         let output = drill(lab, node, arguments);
-        let is_early = output.stderr.contains("is unknown on") || output.stderr.contains("is not connected");
+        let is_early = ["does not know yet", "is not connected"].iter().any(|words| output.stderr.contains(words));
         last = Some(output);
         !is_early
     });

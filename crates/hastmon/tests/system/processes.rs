@@ -144,7 +144,8 @@ fn a_daemon_that_starts_while_the_old_one_is_being_cleaned_up_says_so_and_waits(
 
 #[test]
 fn a_daemon_stops_in_order_although_a_worker_of_the_one_before_does_not_end() {
-    let lab = alone().loopback();
+    // The `stop` waits for this test.
+    let lab = alone().set("stop_timeout", "3").loopback();
     lab.start("a");
     lab.role("a", "primary");
     lab.wait_status("a", "primary", "run");

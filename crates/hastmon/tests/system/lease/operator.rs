@@ -15,7 +15,7 @@ fn switchover(lab: &Lab, node: &str, arguments: &[&str]) -> Output {
 fn switch_when_ready(lab: &Lab, node: &str, to: &str) -> Output {
     wait_some(&format!("{to} is ready"), || {
         let output = switchover(lab, node, &["res", to]);
-        let is_early = output.stderr.contains("is unknown on") || output.stderr.contains("is not connected");
+        let is_early = ["does not know yet", "is not connected"].iter().any(|words| output.stderr.contains(words));
         (!is_early).then_some(output)
     })
 }
