@@ -161,7 +161,8 @@ impl Worker {
             leaves_running: false,
             has_last_word: false,
             secures_until: None,
-            must_stop: lease.as_ref().is_some_and(|part| part.must_stop),
+            // A watchdog stops nothing: it would wait for ever to have done so.
+            must_stop: role != Role::Watchdog && lease.as_ref().is_some_and(|part| part.must_stop),
             next_link: 1,
             reported: None,
             report_due: now,

@@ -6,7 +6,7 @@ use crate::lease::Kind;
 use crate::rest::Carried;
 use crate::rest::REST_BEATS;
 use crate::testing::lease::{Cluster, lease_config};
-use crate::testing::{ms, s};
+use crate::testing::{Script, ms, s};
 use crate::wire::peer::Said;
 
 /// Nodes whose daemons take trunks, and a worker there for which nothing has happened for a while.
@@ -75,6 +75,21 @@ fn who_has_had_nothing_to_tell_for_some_heartbeats_offers_what_it_does_at_each()
         let duties = duties.unwrap();
         assert_eq!((duties.status, duties.beats, duties.lease), (status, REST_BEATS, None), "{role}");
     }
+}
+
+#[test]
+fn a_watchdog_rests_though_the_worker_before_it_was_killed() {
+    let resource = lease_config(&["b", "c"], "", "").resources.remove(0);
+    let part = LeasePart { must_stop: true, ..Cluster::part(None) };
+    let mut cluster = Cluster::with_part(Role::Watchdog, resource, &[], part, Script::GOOD);
+    for (node, session) in [("b", 7), ("c", 8)] {
+        cluster.peer(node).session = Some(session);
+        cluster.peer(node).is_up = true;
+    }
+    cluster.wait(s(2));
+    cluster.order(Order::PrimaryRuns);
+    cluster.wait(s(12));
+    assert!(offered(&mut cluster).is_some());
 }
 
 #[test]
