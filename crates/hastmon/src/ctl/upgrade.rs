@@ -9,6 +9,7 @@ use std::path::Path;
 use std::thread;
 use std::time::Duration;
 
+use hastmon_core::pause::Paused;
 use hastmon_core::types::{Role, State};
 use hastmon_core::wire::reply::{Entry, PauseReply, ResourceStatus};
 use hastmon_core::wire::request::{ALL_RESOURCES, Request};
@@ -28,6 +29,8 @@ const PAUSE: Duration = Duration::from_secs(600);
 const PATIENCE: Duration = Duration::from_secs(60);
 /// How often is looked meanwhile.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
+/// Follows the name of the operator in the pause of an upgrade.
+const BY_UPGRADE: &str = " (upgrade)";
 
 /// What this node has to do with a resource; after the restart it has to be so again.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -37,6 +40,8 @@ struct Seen {
     state: Option<State>,
     in_reach: Option<u32>,
     is_paused: bool,
+    /// Another node whose upgrade has paused it, and will end that pause.
+    upgraded_on: Option<String>,
     /// The votes that are kept for who runs it, and those needed, when somebody does.
     kept: Option<(u32, u32)>,
 }
@@ -54,6 +59,7 @@ impl Seen {
                 state: status.worker.as_ref().map(|worker| worker.state),
                 in_reach: detail.in_reach,
                 is_paused: detail.pause.is_some(),
+                upgraded_on: upgraded_on(&detail.node, detail.pause.as_ref()),
                 kept,
             })
         };
@@ -64,6 +70,10 @@ impl Seen {
     fn is_again(&self, before: &Self) -> bool {
         (self.role, self.state) == (before.role, before.state) && self.in_reach >= before.in_reach
     }
+}
+
+fn upgraded_on(me: &str, pause: Option<&(String, Paused)>) -> Option<String> {
+    pause.filter(|(node, paused)| node != me && paused.by.ends_with(BY_UPGRADE)).map(|(node, _)| node.clone())
 }
 
 /// Runs the command; the exit code is that of the process.
@@ -101,7 +111,10 @@ pub(crate) fn upgrade(args: &CtlArgs, no_pause: bool) -> Result<u8, ControlError
                 "the daemon that runs here can be replaced during a pause alone. For that: hastmonctl upgrade",
             );
         }
-        (false, false) => replace(&control, &service, &before)?,
+        (false, false) => match after_other_upgrades(&control, before) {
+            Ok(before) => replace(&control, &service, &before)?,
+            Err(why) => return refuse(sysexits::REFUSED, &why),
+        },
     };
     if code == sysexits::OK {
         print(&next(&entries))?;
@@ -158,6 +171,23 @@ fn restart(
     ))
 }
 
+/// How it is when no pause of another node's upgrade is left. That one would end under the restart here, and its end is heard here only a moment after
+/// the command there has ended.
+#[expect(clippy::disallowed_methods, reason = "hastmonctl has no loop that this could hold up")]
+fn after_other_upgrades(control: &Path, mut seen: Vec<Seen>) -> Result<Vec<Seen>, String> {
+    let until = clock::now() + PATIENCE;
+    while let Some((name, node)) = seen.iter().find_map(|seen| Some((&seen.name, seen.upgraded_on.as_ref()?))) {
+        if clock::now() >= until {
+            return Err(format!(
+                "{name} is paused for the upgrade of {node}. Wait until that has ended; if it has failed, mend it, then: hastmonctl resume all"
+            ));
+        }
+        thread::sleep(LOOK_EVERY);
+        seen = Seen::all(&status(control, &[ALL_RESOURCES.to_string()])?);
+    }
+    Ok(seen)
+}
+
 /// Pauses what is not paused, restarts the daemon, and resumes when all is as it was.
 fn replace(control: &Path, service: &Service, before: &[Seen]) -> Result<u8, ControlError> {
     let unkept = |seen: &&Seen| seen.is_paused && seen.kept.is_some_and(|(kept, needed)| kept < needed);
@@ -201,7 +231,7 @@ fn replace(control: &Path, service: &Service, before: &[Seen]) -> Result<u8, Con
 
 /// Says whether the daemon may be stopped under all of them. What forbids it is told.
 fn pause(control: &Path, names: &[String]) -> Result<bool, ControlError> {
-    let by = format!("{} (upgrade)", operator());
+    let by = format!("{}{BY_UPGRADE}", operator());
     change(control, names, &Request::Pause { resources: names.to_vec(), by, span: Some(PAUSE) })
 }
 
@@ -265,7 +295,15 @@ mod tests {
 
     fn seen(state: State, in_reach: u32) -> Seen {
         let state = Some(state);
-        Seen { name: "web".into(), role: Role::Primary, state, in_reach: Some(in_reach), is_paused: false, kept: None }
+        Seen {
+            name: "web".into(),
+            role: Role::Primary,
+            state,
+            in_reach: Some(in_reach),
+            is_paused: false,
+            upgraded_on: None,
+            kept: None,
+        }
     }
 
     #[test]
@@ -275,6 +313,15 @@ mod tests {
         assert!(!seen(State::Unknown, 3).is_again(&before));
         assert!(!seen(State::Run, 2).is_again(&before));
         assert!(seen(State::Run, 3).is_again(&seen(State::Run, 2)), "more than before is no fault");
+    }
+
+    #[test]
+    fn only_the_pause_of_an_upgrade_on_another_node_is_waited_for() {
+        let of = |node: &str, by: &str| {
+            upgraded_on("a", Some(&(node.to_string(), Paused { by: by.to_string(), since_unix_s: 0, left: None })))
+        };
+        assert_eq!(of("b", "root (upgrade)").as_deref(), Some("b"));
+        assert_eq!([of("a", "root (upgrade)"), of("b", "root"), upgraded_on("a", None)], [None, None, None]);
     }
 
     #[test]
