@@ -18,6 +18,7 @@ mod ipc;
 mod manual;
 mod net;
 pub mod os;
+mod outbox;
 pub mod parts;
 mod resolver;
 mod script;

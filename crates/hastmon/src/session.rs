@@ -99,7 +99,7 @@ impl SessionError {
 
 /// An open session. The first error ends it and closes the connection.
 pub(crate) struct Session<S = TcpStream> {
-    open: Option<Open<S>>,
+    open: Option<Box<Open<S>>>,
     theirs: Theirs,
 }
 
@@ -227,9 +227,9 @@ struct Open<S> {
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> Open<S> {
-    fn new(stream: S) -> Self {
+    fn new(stream: S) -> Box<Self> {
         let reader = MessageReader::taking(&[Version::V1], NETWORK_LIMIT).alone();
-        Self { stream, reader, cipher: None, unsent: Vec::new() }
+        Box::new(Self { stream, reader, cipher: None, unsent: Vec::new() })
     }
 
     async fn ask_in_plain(&mut self, hello: &List) -> Result<List, SessionError> {

@@ -26,6 +26,7 @@ pub(crate) use self::call::{Call, CallError};
 pub(crate) use self::joined::Joined;
 use crate::os::alarm::sleep_until;
 use crate::os::clock;
+use crate::outbox::{Outbox, Unsent, outbox};
 use crate::session::{Session, SessionError};
 
 /// News of the ways that wait in line; a way that finds it full waits.
@@ -48,7 +49,7 @@ pub(crate) enum Heard {
 /// A link that is up.
 #[derive(Debug)]
 pub(crate) enum Line {
-    One(Box<Session>),
+    One(Session),
     Several(Box<Bundle>),
 }
 
@@ -78,7 +79,7 @@ impl Line {
     /// Says what waits, and has `hear` take what comes, until the link breaks: why. `None`: nothing more is to be said, and everything has left that was.
     pub(crate) async fn converse(
         mut self,
-        mut unsent: mpsc::Receiver<List>,
+        mut unsent: Unsent<List>,
         mut hear: impl AsyncFnMut(Heard) -> Result<(), SessionError>,
     ) -> Option<SessionError> {
         loop {
@@ -121,7 +122,7 @@ impl Line {
 #[derive(Debug)]
 pub(crate) struct Kept {
     pub(crate) task: AbortHandle,
-    pub(crate) outbox: mpsc::Sender<List>,
+    pub(crate) outbox: Outbox<List>,
 }
 
 impl Drop for Kept {
@@ -133,7 +134,7 @@ impl Drop for Kept {
 /// News of a way, by its number.
 pub(crate) enum News {
     /// It is up. What stands beside it is dropped with it.
-    Joined(usize, Box<Session>, Box<dyn Any>),
+    Joined(usize, Session, Box<dyn Any>),
     /// It could not be had.
     NotReached(usize, CallError),
     /// Something has come over a connection.
@@ -175,7 +176,7 @@ struct Way {
 #[derive(Debug)]
 struct Open {
     number: u64,
-    outbox: mpsc::Sender<List>,
+    outbox: Outbox<List>,
     task: AbortHandle,
 }
 
@@ -218,7 +219,7 @@ impl Bundle {
             match self.inbox.recv().await {
                 Some(News::Joined(way, session, held)) => {
                     self.theirs = session.theirs();
-                    self.join(way, *session, held);
+                    self.join(way, session, held);
                     return Ok(Line::Several(Box::new(self)));
                 }
                 Some(News::NotReached(_, error)) => return Err(error),
@@ -253,7 +254,7 @@ impl Bundle {
     /// The message in it, if it is the first copy.
     fn take(&mut self, news: News) -> Result<Option<List>, SessionError> {
         match news {
-            News::Joined(way, session, held) => self.join(way, *session, held),
+            News::Joined(way, session, held) => self.join(way, session, held),
             News::NotReached(way, error) => self.on_not_reached(way, &error),
             News::Heard(way, number, message) if self.is(way, number) => {
                 let heard = self.link.hear(clock::now(), way, message);
@@ -283,9 +284,9 @@ impl Bundle {
         way.open.take().into_iter().for_each(|open| open.task.abort());
         self.last += 1;
         let number = self.last;
-        let (outbox, unsent) = mpsc::channel(MAX_UNSENT);
+        let (outbox, unsent) = outbox(MAX_UNSENT);
         // There is room for all of it.
-        self.link.join(at).into_iter().for_each(|message| _ = outbox.try_send(message));
+        self.link.join(at).into_iter().for_each(|message| _ = outbox.put(message));
         while self.carriers.try_join_next().is_some() {}
         let task = self.carriers.spawn_local(carry(session, (at, number), unsent, self.news.clone(), held));
         *way = Way { open: Some(Open { number, outbox, task }), pause: FIRST_PAUSE };
@@ -350,7 +351,7 @@ impl Bundle {
     fn say(&mut self, message: &List) -> Result<(), SessionError> {
         for at in 0..self.ways.len() {
             let outbox = self.ways.get(at).and_then(|way| way.open.as_ref()).map(|open| &open.outbox);
-            if outbox.is_some_and(|outbox| outbox.try_send(message.clone()).is_err()) {
+            if outbox.is_some_and(|outbox| outbox.put(message.clone()).is_err()) {
                 self.lose(at, SessionError::Behind)?;
             }
         }
@@ -369,7 +370,7 @@ impl Bundle {
 async fn carry(
     mut session: Session,
     (way, number): (usize, u64),
-    mut unsent: mpsc::Receiver<List>,
+    mut unsent: Unsent<List>,
     news: Door,
     _held: Box<dyn Any>,
 ) {

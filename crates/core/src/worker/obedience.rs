@@ -1,5 +1,6 @@
 //! What follows from an order of the main daemon, in each role.
 
+use alloc::boxed::Box;
 use alloc::string::String;
 
 use super::base::EndMode;
@@ -45,7 +46,7 @@ impl Worker {
             (Order::Complaint, Duty::Secondary(_)) => {
                 self.base.call(now, Hook::Complain, "a watchdog has complained");
             }
-            (Order::Reconfigure(resource), _) => self.reconfigure(now, *resource),
+            (Order::Reconfigure(resource), _) => self.reconfigure(now, resource),
             (Order::Verdict(verdict), _) => self.on_own_verdict(now, &verdict),
             (Order::Stand { highest, released, given_back }, Duty::Secondary(_)) => {
                 self.stand(now, highest, released, given_back)
@@ -106,10 +107,12 @@ impl Worker {
         }
     }
 
-    /// Settings that are in force from now on.
-    fn reconfigure(&mut self, now: Instant, resource: Resource) {
+    /// Settings that are in force from now on. In a frame of its own: it is large, and other orders would use that stack, too.
+    #[inline(never)]
+    fn reconfigure(&mut self, now: Instant, mut resource: Box<Resource>) {
         self.base.guardian.reconfigure(&resource);
-        let old = core::mem::replace(&mut self.base.resource, resource);
+        core::mem::swap(&mut self.base.resource, &mut resource);
+        let old = resource;
         // By a shorter heartbeat it may be due already.
         self.base.report_due = now;
         if let Some(members) = &mut self.members {

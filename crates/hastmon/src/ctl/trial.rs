@@ -111,7 +111,7 @@ async fn ask_all(config: &Config, resource: &Resource) -> Vec<(Address, Result<R
 }
 
 async fn ask(call: Call) -> Result<ResourceStatus, String> {
-    let (line, answer) = call.open().await.map_err(|error| error.to_string())?;
+    let (line, answer) = Box::new(call).open().await.map_err(|error| error.to_string())?;
     line.close().await;
     match StatusReply::decode(&answer).map_err(|error| error.to_string())? {
         Reply::Entries(entries) => match entries.into_iter().next() {

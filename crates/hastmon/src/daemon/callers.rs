@@ -31,6 +31,7 @@ use super::metrics::http;
 use super::sockets::Sockets;
 use crate::net::{NetError, suit};
 use crate::os::clock;
+use crate::outbox::{Refused, outbox};
 use crate::session::{Session, refuse};
 use crate::ways::{CallError, Joined, Kept, Line};
 
@@ -228,7 +229,7 @@ impl Callers {
         let Some(Open { stream: Stream::Network(stream), slot, hello: Some(hello) }) = self.open.remove(&conn) else {
             return;
         };
-        let (outbox, unsent) = mpsc::channel(MAX_UNSENT);
+        let (outbox, unsent) = outbox(MAX_UNSENT);
         let news = self.news.clone();
         let mut slot = Some(slot);
         // Apart: what the handshake needs is not kept for as long as the connection.
@@ -240,7 +241,7 @@ impl Callers {
             }
             None => Box::pin(async move {
                 let session = Session::answer(stream, &hello, answer, key.as_ref()).await?;
-                Ok(Line::One(Box::new(session)))
+                Ok(Line::One(session))
             }),
         };
         let task = tokio::task::spawn_local(async move {
@@ -261,7 +262,7 @@ impl Callers {
     /// Says something over a connection of protocol 1; says whether that is lost, because the node does not read what it is told.
     pub(super) fn tell(&mut self, conn: ConnId, message: List) -> bool {
         let Some(kept) = self.kept.get(&conn) else { return false };
-        let is_lost = matches!(kept.outbox.try_send(message), Err(mpsc::error::TrySendError::Full(_)));
+        let is_lost = kept.outbox.put(message) == Err(Refused::Full);
         if is_lost {
             self.forget(conn);
         }

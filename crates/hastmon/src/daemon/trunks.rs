@@ -13,6 +13,7 @@ use tokio::sync::mpsc;
 
 use super::News;
 use crate::net::{Dialer, literal};
+use crate::outbox::outbox;
 use crate::resolver::Resolver;
 use crate::session::SessionError;
 use crate::ways::{Call, Heard, Kept};
@@ -39,11 +40,11 @@ impl Trunks {
 
     /// Opens a trunk with this greeting, and keeps it.
     pub(super) fn open(&mut self, id: TrunkId, address: Address, key: Option<Key>, timeout: Duration, greeting: List) {
-        let (outbox, unsent) = mpsc::channel(MAX_UNSENT);
+        let (outbox, unsent) = outbox(MAX_UNSENT);
         let (dialer, news) = (self.dialer.clone(), self.news.clone());
         let task = tokio::task::spawn_local(async move {
             let place = address.to_string();
-            let why = match (Call { dialer, address, key, hello: greeting, timeout }).open().await {
+            let why = match Box::new(Call { dialer, address, key, hello: greeting, timeout }).open().await {
                 Ok((line, _)) => {
                     let _ = news.send(News::Input(Input::TrunkUp(id))).await;
                     let hear = async |heard| {
@@ -66,7 +67,7 @@ impl Trunks {
 
     /// Says something; says whether the trunk is lost, because the other node does not read what it is told.
     pub(super) fn say(&mut self, id: TrunkId, message: List) -> bool {
-        let is_lost = self.open.get(&id).is_some_and(|open| open.outbox.try_send(message).is_err());
+        let is_lost = self.open.get(&id).is_some_and(|open| open.outbox.put(message).is_err());
         if is_lost {
             self.open.remove(&id);
         }

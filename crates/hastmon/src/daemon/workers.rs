@@ -29,6 +29,7 @@ use crate::os::lease_timer;
 use crate::os::pidfile::{Found, Pidfile};
 use crate::os::realtime::Starter;
 use crate::os::sysexits;
+use crate::outbox::{Outbox, Refused, Unsent, outbox};
 use crate::succession;
 use crate::worker::{lock_of_note, remove_harmless_note};
 
@@ -38,8 +39,8 @@ const MAX_ORDERS: usize = 64;
 /// cause the others as often as they like.
 const MAX_DUE_ORDERS: usize = 32;
 
-/// What waits for a worker. Boxed: a line sets room aside for many.
-type Unsent = Box<(ToWorker, Vec<OwnedFd>)>;
+/// What waits for a worker.
+type Packet = (ToWorker, Vec<OwnedFd>);
 
 /// All workers.
 #[derive(Debug)]
@@ -61,7 +62,7 @@ pub(super) struct Workers {
 struct Handle {
     resource: String,
     lock: PathBuf,
-    orders: mpsc::Sender<Unsent>,
+    orders: Outbox<Packet>,
     hurry: Rc<Notify>,
     kill: Rc<Notify>,
     /// Of its lease, while it rests.
@@ -181,9 +182,9 @@ impl Workers {
             lock: lock.clone(),
             realtime: self.realtime,
         };
-        let (orders, unsent) = mpsc::channel(MAX_ORDERS + MAX_DUE_ORDERS);
+        let (orders, unsent) = outbox(MAX_ORDERS + MAX_DUE_ORDERS);
         // The first into an empty line: there is room.
-        let _ = orders.try_send(Box::new((ToWorker::Setup(Box::new(setup)), theirs)));
+        let _ = orders.put((ToWorker::Setup(Box::new(setup)), theirs));
         let kill = Rc::new(Notify::new());
         let (hurried, killed) = (Rc::clone(&hurry), Rc::clone(&kill));
         let handle = Handle { resource: name.clone(), lock: lock.clone(), orders, hurry: hurried, kill: killed, lease };
@@ -256,13 +257,13 @@ impl Workers {
             ToWorker::Order(Order::Polled | Order::Complaint | Order::Complain { released: false, .. })
                 | ToWorker::Serve { .. }
         );
-        if !is_due && handle.orders.capacity() <= MAX_DUE_ORDERS {
+        if !is_due && handle.orders.room() <= MAX_DUE_ORDERS {
             return false;
         }
-        match handle.orders.try_send(Box::new((message, descriptors))) {
+        match handle.orders.put((message, descriptors)) {
             Ok(()) => true,
-            Err(mpsc::error::TrySendError::Closed(_)) => false,
-            Err(mpsc::error::TrySendError::Full(_)) => {
+            Err(Refused::Closed) => false,
+            Err(Refused::Full) => {
                 log::error!(
                     target: &handle.resource,
                     "the worker is stuck and would miss what it must know: killing it; another one takes its place"
@@ -303,7 +304,9 @@ fn remove_left_behind(lock: &Path) {
 
 /// The loop that hears the news ends only with the process.
 async fn tell(news: &mpsc::Sender<News>, input: Input) {
-    let _ = news.send(News::Input(input)).await;
+    if let Ok(room) = news.reserve().await {
+        room.send(News::Input(input));
+    }
 }
 
 /// A worker, as it is called.
@@ -318,7 +321,7 @@ struct Who {
 /// Starts a worker when its turn has come, hears it until it is gone, and says how it ended.
 async fn life(
     who: &Who,
-    unsent: mpsc::Receiver<Unsent>,
+    unsent: Unsent<Packet>,
     kill: &Notify,
     news: &mpsc::Sender<News>,
     starts: &Starts,
@@ -326,8 +329,9 @@ async fn life(
 ) -> io::Result<WorkerExit> {
     let Who { id, title, resource, hurry } = who;
     let id = *id;
-    let turn = starts.turn(hurry).await?;
-    let (fork, channel) = forks.start(title).await?;
+    // Boxed: the task keeps no memory for them afterwards.
+    let turn = Box::pin(starts.turn(hurry)).await?;
+    let (fork, channel) = Box::pin(forks.start(title)).await?;
     let channel = Rc::new(channel);
     tell(news, Input::WorkerStarted(id, fork.pid.as_raw_pid().unsigned_abs())).await;
     let sender = tokio::task::spawn_local(send_all(Rc::clone(&channel), unsent));
@@ -340,19 +344,18 @@ async fn life(
     let mut farewell = None;
     while let Some(messages) = heard {
         for message in messages {
+            let Ok(room) = news.reserve().await else { break };
             match message {
-                FromWorker::Said(said) => tell(news, Input::Worker(id, said)).await,
-                FromWorker::Event(at, event) => {
-                    let _ = news.send(News::Told { resource: resource.clone(), at, event }).await;
-                }
-                FromWorker::Way(report) => tell(news, Input::Way(Reporter::Worker(id), report)).await,
+                FromWorker::Said(said) => room.send(News::Input(Input::Worker(id, said))),
+                FromWorker::Event(at, event) => room.send(News::Told { resource: resource.clone(), at, event }),
+                FromWorker::Way(report) => room.send(News::Input(Input::Way(Reporter::Worker(id), report))),
                 FromWorker::Farewell(last) => farewell = Some(last),
             }
         }
         heard = hear(title, &fork, &channel, kill).await;
     }
     sender.abort();
-    Ok(match (farewell, fork.end(kill).await) {
+    Ok(match (farewell, Box::pin(fork.end(kill)).await) {
         // Its last words count when nobody can tell how it ended.
         (Some(farewell), None | Some(Exit::Code(0))) => WorkerExit::Farewell(farewell),
         (_, Some(Exit::Code(code))) => WorkerExit::Code(code),
@@ -385,9 +388,8 @@ async fn hear(title: &str, fork: &Fork, channel: &Channel, kill: &Notify) -> Opt
 }
 
 /// Sends what waits, in order, as fast as the worker takes it.
-async fn send_all(channel: Rc<Channel>, mut unsent: mpsc::Receiver<Unsent>) {
-    while let Some(next) = unsent.recv().await {
-        let (message, descriptors) = *next;
+async fn send_all(channel: Rc<Channel>, mut unsent: Unsent<Packet>) {
+    while let Some((message, descriptors)) = unsent.recv().await {
         let borrowed: Vec<_> = descriptors.iter().map(AsFd::as_fd).collect();
         if let Err(error) = channel.send(&message, &borrowed).await {
             log::debug!("cannot tell a worker: {error}");

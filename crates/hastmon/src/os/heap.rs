@@ -15,6 +15,14 @@ pub fn sparing() -> Option<(&'static str, &'static str)> {
     (cfg!(target_env = "gnu") && var_os(VARIABLE).is_none()).then_some((VARIABLE, SPARING))
 }
 
+/// glibc looks whether the end of the heap is free only when it gets back a block of at least this size.
+const LARGE_BLOCK: usize = 64 << 10;
+
+/// Has the free pages at the end of the heap given back to the system. The block itself is never written to.
+pub fn give_back() {
+    drop(std::hint::black_box(Vec::<u8>::with_capacity(LARGE_BLOCK)));
+}
+
 /// Keeps that variable from a process that this one starts.
 pub fn as_usual(command: &mut Command) -> &mut Command {
     if var_os(VARIABLE).is_some_and(|value| value == SPARING) { command.env_remove(VARIABLE) } else { command }

@@ -43,13 +43,15 @@ const MAX_MESSAGES: u64 = 1 << 40;
 
 /// A caller's side, between its first message and the answer.
 pub(super) struct Handshake {
-    state: HandshakeState,
+    /// Boxed: each future that waits for the answer would have room for it, with a key or without.
+    state: Box<HandshakeState>,
     /// Of each secret that is good here, that of the file first.
     psks: Vec<Psk>,
 }
 
 impl Handshake {
     /// Begins; gives the first message to send: `hello` with its `noise`.
+    #[inline(never)]
     pub(super) fn begin(key: &Key, hello: &List) -> Result<(Self, List), SessionError> {
         let hello = without_noise(hello);
         fitting(&hello)?;
@@ -58,10 +60,11 @@ impl Handshake {
         let psk = psks.first().ok_or(SessionError::Mismatch)?;
         let mut state = builder(psk, &prologue(&hello))?.build_initiator().map_err(SessionError::Noise)?;
         let message = write(HANDSHAKE_OVERHEAD, &[], |payload, out| state.write_message(payload, out))?;
-        Ok((Self { state, psks }, hello.with_u8s(NOISE, &message)))
+        Ok((Self { state: Box::new(state), psks }, hello.with_u8s(NOISE, &message)))
     }
 
     /// Ends with the sealed answer; gives what it says, and whether only the secret before opens it.
+    #[inline(never)]
     pub(super) fn finish(self, sealed: &List) -> Result<(Cipher, List, bool), SessionError> {
         let Self { mut state, psks } = self;
         for (at, psk) in psks.iter().enumerate() {

@@ -44,7 +44,7 @@ pub(crate) struct Call {
 /// A call to a node with several addresses.
 #[derive(Debug)]
 pub(super) struct Calls {
-    call: Call,
+    call: Box<Call>,
     /// Names the link.
     number: u64,
     /// The name of the node, when it has answered.
@@ -56,14 +56,14 @@ impl Call {
     ///
     /// # Errors
     /// No address answers, or the node refuses.
-    pub(crate) async fn open(self) -> Result<(Line, List), CallError> {
+    pub(crate) async fn open(self: Box<Self>) -> Result<(Line, List), CallError> {
         if self.address.also.is_empty() {
             let (session, answer) = self.try_at(&self.address, self.hello.clone()).await?;
-            return Ok((Line::One(Box::new(session)), answer));
+            return Ok((Line::One(session), answer));
         }
         // Nobody else may guess it.
         let number = getrandom::u64().map_err(|_| NetError::from(std::io::Error::other("no random numbers")))?;
-        Rc::new(Calls { call: self, number, node: RefCell::default() }).open().await
+        Box::pin(Rc::new(Calls { call: self, number, node: RefCell::default() }).open()).await
     }
 
     async fn try_at(&self, way: &Address, hello: List) -> Result<(Session, List), CallError> {
@@ -133,7 +133,7 @@ impl Calls {
                         return Ok((Line::One(session), answer));
                     }
                     let mut bundle = Bundle::new(Some(self), callers, news, inbox);
-                    bundle.join(at, *session, Box::new(()));
+                    bundle.join(at, session, Box::new(()));
                     failed.iter().for_each(|(at, error)| bundle.on_not_reached(*at, error));
                     return Ok((Line::Several(Box::new(bundle)), answer));
                 }
@@ -170,7 +170,7 @@ impl Calls {
         let told = match self.call.try_at(address, hello).await {
             Ok((session, answer)) => {
                 self.node.replace(answer.str("node").unwrap_or_default().to_string());
-                News::Joined(at, Box::new(session), Box::new(answer))
+                News::Joined(at, session, Box::new(answer))
             }
             Err(error) => News::NotReached(at, error),
         };

@@ -72,7 +72,7 @@ impl Joined {
             let number = usize::from(way.number);
             let _ = door
                 .send(match answered {
-                    Ok(session) => News::Joined(number, Box::new(session), held),
+                    Ok(session) => News::Joined(number, session, held),
                     Err(error) => News::NotReached(number, error),
                 })
                 .await;

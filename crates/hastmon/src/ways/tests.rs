@@ -51,10 +51,10 @@ impl Node {
         Self { address: format!("{first}+{second}").parse().unwrap(), cables: [one, other], heard }
     }
 
-    fn call(&self, key: Option<Key>) -> Call {
+    fn call(&self, key: Option<Key>) -> Box<Call> {
         let hello = List::new().with_str("node", "a").with_str("resource", "web");
         let dialer = Dialer { source: None, own: Rc::default(), resolver: Resolver::new() };
-        Call { dialer, address: self.address.clone(), key, hello, timeout: Duration::from_secs(2) }
+        Box::new(Call { dialer, address: self.address.clone(), key, hello, timeout: Duration::from_secs(2) })
     }
 
     fn set(&self, cable: usize, net: Net) {
@@ -82,7 +82,7 @@ async fn serve(listener: TcpListener, key: Option<Key>, is_old: bool, heard: Rc<
                 let key = key.clone();
                 tokio::task::spawn_local(async move {
                     if let Ok(session) = Session::answer(stream, &hello, answer, key.as_ref()).await {
-                        echo(Line::One(Box::new(session)), heard).await;
+                        echo(Line::One(session), heard).await;
                     }
                 });
             }
@@ -308,7 +308,7 @@ async fn attempts(key: Option<Key>, refusal: Option<List>) -> Vec<usize> {
         }
     };
     tokio::select! {
-        opened = call.open() => assert!(opened.is_err()),
+        opened = Box::new(call).open() => assert!(opened.is_err()),
         () = serve => {}
     }
     counts

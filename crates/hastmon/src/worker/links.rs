@@ -26,6 +26,7 @@ mod originals;
 
 use super::{News, apart};
 use crate::net::{Dialer, NetError, literal};
+use crate::outbox::{Outbox, outbox};
 use crate::resolver::Resolver;
 use crate::session::SessionError;
 use crate::ways::{self, Call, CallError, Line};
@@ -68,7 +69,7 @@ pub(super) struct Introduction {
 struct Open {
     /// To be ended with this.
     task: Option<AbortHandle>,
-    outbox: Option<mpsc::Sender<List>>,
+    outbox: Option<Outbox<List>>,
     /// What it is when it has something to say before it ends.
     last_words: Option<LastWords>,
 }
@@ -115,8 +116,9 @@ impl Links {
     }
 
     /// By protocol 1.
+    #[inline(never)]
     fn join(&mut self, link: LinkId, address: Address, resource: &Resource, introduction: Introduction) {
-        let (outbox, unsent) = mpsc::channel(MAX_UNSENT_SAID);
+        let (outbox, unsent) = outbox(MAX_UNSENT_SAID);
         let hello = Hello {
             protocols: PROTOCOLS,
             version: env!("CARGO_PKG_VERSION").to_string(),
@@ -132,7 +134,7 @@ impl Links {
         let is_up = Rc::new(Cell::new(false));
         let up = Rc::clone(&is_up);
         // What the handshake needs is not kept for as long as the connection.
-        let joined = apart(|| caller.join(hello));
+        let joined = apart(|| caller.call(&hello));
         let task = tokio::task::spawn_local(async move {
             let event = match joined.await {
                 Ok((line, node)) => {
@@ -210,7 +212,7 @@ impl Links {
 
     fn push(&self, link: LinkId, message: List) -> bool {
         let outbox = self.open.get(&link).and_then(|open| open.outbox.as_ref());
-        outbox.is_some_and(|outbox| outbox.try_send(message).is_ok())
+        outbox.is_some_and(|outbox| outbox.put(message).is_ok())
     }
 
     fn forget_ended(&mut self) {
@@ -282,17 +284,18 @@ impl Caller {
     }
 
     /// Opens a link of protocol 1; says who is at its other end.
-    async fn join(self, hello: Hello) -> Result<(Line, String), JoinError> {
+    fn call(self, hello: &Hello) -> impl Future<Output = Result<(Line, String), JoinError>> + use<> {
         let Self { called, dialer, address, key, timeout, .. } = self;
         let has_key = key.is_some();
         let hello = if has_key { tag::with_called(hello.encode(), &called) } else { hello.encode() };
-        let opened = Call { dialer, address, key, hello, timeout }.open().await;
-        let (line, answer) = opened.map_err(|error| match error {
-            CallError::HungUp { from } => JoinError::HungUp { from, called, has_key },
-            error => error.into(),
-        })?;
-        let welcome = Welcome::decode(&answer).map_err(NetError::from)?;
-        Ok((line, welcome.node))
+        let call = Box::new(Call { dialer, address, key, hello, timeout });
+        async move {
+            let (line, answer) = call.open().await.map_err(|error| match error {
+                CallError::HungUp { from } => JoinError::HungUp { from, called, has_key },
+                error => error.into(),
+            })?;
+            Ok((line, Welcome::decode(&answer).map_err(NetError::from)?.node))
+        }
     }
 }
 

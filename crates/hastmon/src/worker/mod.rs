@@ -45,7 +45,7 @@ use self::watch::Watcher;
 use crate::ipc::{Channel, FromWorker, Setup, ToWorker};
 use crate::log_event;
 use crate::os::realtime::Starter;
-use crate::os::{clock, log, process, realtime, sysexits};
+use crate::os::{clock, heap, log, process, realtime, sysexits};
 use crate::succession::{self, Meeting};
 
 /// News from the tasks of this process that wait in line. They come in ones and twos at every heartbeat; a task that finds the line full
@@ -187,8 +187,12 @@ async fn run(life: &mut Life) {
             let actions = worker.handle(clock::now(), Input::Carried(lease));
             ended |= hands.carry_out(worker, actions);
         }
+        let was_awake = worker.sleep().is_none();
         let actions = worker.handle(clock::now(), input);
         ended |= hands.carry_out(worker, actions);
+        if was_awake && worker.sleep().is_some() {
+            heap::give_back();
+        }
         log::retry();
     }
     apart(|| end(hands, remains)).await;
@@ -306,7 +310,7 @@ impl Hands {
         }
     }
 
-    /// Does what was decided; says whether that was the end.
+    /// Does what was decided; says whether that was the end. What it calls and has a large frame is `#[inline(never)]`, see [`apart`].
     fn carry_out(&mut self, worker: &Worker, actions: Vec<Action>) -> bool {
         let resource = worker.resource();
         let mut is_over = false;

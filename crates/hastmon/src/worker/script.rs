@@ -118,6 +118,7 @@ impl Scripts {
     }
 
     /// Starts the script; its end becomes news.
+    #[inline(never)]
     pub(super) fn run(&self, resource: &Resource, call: &Call, epoch: Option<u64>) {
         let id = call.id;
         let mark = self.notebook.as_ref().map(|notebook| notebook.begin(id, call.hook));
@@ -231,6 +232,7 @@ impl Scripts {
     }
 
     /// Has the fence script turn this node off; its end becomes news.
+    #[inline(never)]
     pub(super) fn fence(&self, resource: &Resource) {
         let Some(path) = resource.fence.clone() else { return };
         let begun = self.begin(fence::command(&path, resource, &self.node, resource.own_name(&self.node)));
@@ -309,6 +311,7 @@ fn denied(hook: Hook, exit: &Exit, output: &[String], is_denied: bool) -> Option
 }
 
 /// Reboots this host. Off the loop where a thread can be had: the kernel may wait for devices, and `stop` is tried on meanwhile.
+#[inline(never)]
 pub(super) fn reboot(resource: &str) {
     let resource = resource.to_string();
     let act = move || {

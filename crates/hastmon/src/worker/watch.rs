@@ -51,6 +51,7 @@ impl Watcher {
     }
 
     /// Watches the resource from now on, which runs or does not, if it does not do so already. Says for how long it need not be looked at.
+    #[inline(never)]
     pub(super) fn begin(&mut self, resource: &Resource, runs: bool) -> Duration {
         let now = clock::now();
         let heartbeat = resource.heartbeat_interval;

@@ -12,6 +12,7 @@ use tokio::sync::mpsc;
 use super::places::Slot;
 use crate::daemon::News;
 use crate::net::{MessageReader, NetError, send, suit};
+use crate::outbox::Unsent;
 use crate::session::SessionError;
 use crate::ways::{self, Line};
 
@@ -91,13 +92,16 @@ pub(super) async fn hear(mut stream: Stream, slot: Slot, conn: ConnId) -> Heard 
 pub(super) async fn converse(
     conn: ConnId,
     line: Line,
-    unsent: mpsc::Receiver<List>,
+    unsent: Unsent<List>,
     news: &mpsc::Sender<News>,
 ) -> Option<String> {
     let hear = async |heard| {
         // Of a way who has called tells.
-        if let ways::Heard::Message(message) = heard {
-            let _ = news.send(News::Input(Input::Said(conn, message))).await;
+        // Room first: a task keeps memory for all that it holds while it waits, and there is one for each resource and node.
+        if let ways::Heard::Message(message) = heard
+            && let Ok(room) = news.reserve().await
+        {
+            room.send(News::Input(Input::Said(conn, message)));
         }
         Ok(())
     };

@@ -16,16 +16,17 @@ use hastmon_core::wire::request::Request;
 use hastmon_core::wire::session::{Answer, Heartbeat};
 use hastmon_core::worker::{Input, LinkEvent, LinkId, OriginalAction, OriginalInput};
 use tokio::net::TcpStream;
-use tokio::sync::mpsc;
 
 use super::{Caller, DOES_NOT_READ, Links, News, Open};
 use crate::net::{MessageReader, NetError, ask, send};
+use crate::outbox::{Unsent, outbox};
 
 /// Messages that may wait for a peer to read them: one for each heartbeat, and a peer that is so far behind is lost anyway.
 const MAX_UNSENT: usize = 4;
 
 impl Links {
     /// Does what is wanted of originals.
+    #[inline(never)]
     pub(in crate::worker) fn tell_original(&mut self, resource: &Resource, action: OriginalAction) {
         match action {
             OriginalAction::SendHeartbeat { link, state, seq } => self.send_heartbeat(link, state, seq),
@@ -36,8 +37,9 @@ impl Links {
     }
 
     /// Makes a primary's two connections to a secondary.
+    #[inline(never)]
     pub(super) fn connect_to_secondary(&mut self, link: LinkId, address: Address, resource: &Resource) {
-        let (outbox, unsent) = mpsc::channel(MAX_UNSENT);
+        let (outbox, unsent) = outbox(MAX_UNSENT);
         let caller = Caller::new(&self.dialer, address, resource);
         let priority = resource.priority;
         let news = self.news.clone();
@@ -59,8 +61,9 @@ impl Links {
     }
 
     /// Serves a primary on the two connections that it has made.
+    #[inline(never)]
     pub(in crate::worker) fn serve(&mut self, link: LinkId, descriptors: Vec<OwnedFd>, resuid: u64) {
-        let (outbox, unsent) = mpsc::channel(MAX_UNSENT);
+        let (outbox, unsent) = outbox(MAX_UNSENT);
         let news = self.news.clone();
         let task = tokio::task::spawn_local(async move {
             let why = match serve(link, descriptors, resuid, unsent, &news).await {
@@ -218,7 +221,7 @@ async fn hold(
     link: LinkId,
     mut asks: TcpStream,
     mut answers: TcpStream,
-    mut unsent: mpsc::Receiver<List>,
+    mut unsent: Unsent<List>,
     news: &News,
 ) -> NetError {
     let (mut asks_read, mut asks_write) = asks.split();
@@ -249,7 +252,7 @@ async fn serve(
     link: LinkId,
     descriptors: Vec<OwnedFd>,
     resuid: u64,
-    mut unsent: mpsc::Receiver<List>,
+    mut unsent: Unsent<List>,
     news: &News,
 ) -> Result<Infallible, NetError> {
     let mut streams = descriptors.into_iter().map(|fd| TcpStream::from_std(StdTcpStream::from(fd)));
