@@ -110,16 +110,14 @@ impl Daemon {
         Some((at, known.find(|known| self.stands_for(known, caller))?.clone()))
     }
 
-    /// The same for a node with its first message, which may show the key instead: then the address is that which it calls from.
-    fn known_node(&self, name: &str, caller: IpAddr, first: &List) -> Option<(usize, Address)> {
-        self.known_caller(name, caller).or_else(|| {
-            tag::verify(first, self.claimed(first)?.1)?;
-            let address = match caller.to_canonical() {
-                IpAddr::V4(ip) => ip.to_string(),
-                IpAddr::V6(ip) => alloc::format!("[{ip}]"),
-            };
-            Some((self.find(name)?.0, address.parse().ok()?))
-        })
+    /// The same for a node whose first message shows the key: the address is that which it calls from.
+    fn known_by_key(&self, name: &str, caller: IpAddr, first: &List) -> Option<(usize, Address)> {
+        tag::verify(first, self.claimed(first)?.1)?;
+        let address = match caller.to_canonical() {
+            IpAddr::V4(ip) => ip.to_string(),
+            IpAddr::V6(ip) => alloc::format!("[{ip}]"),
+        };
+        Some((self.find(name)?.0, address.parse().ok()?))
     }
 
     /// The same for a worker, which may be given votes. One that only its key lets in must have its node where the file here has it: a host that was
@@ -129,7 +127,7 @@ impl Daemon {
         if let Some(known) = self.known_caller(resource, caller) {
             return Ok(known);
         }
-        let known = self.known_node(resource, caller, first).zip(self.find(resource));
+        let known = self.known_by_key(resource, caller, first).zip(self.find(resource));
         let (known, (_, supervisor)) = known.ok_or_else(|| self.not_known(resource, caller))?;
         let settings = supervisor.settings();
         let may_be_its = |address: &&Address| settings.node_at(address).is_none_or(|named| named == node);
@@ -146,8 +144,9 @@ impl Daemon {
 
     /// The resource for which the daemon of a node calls, if it may.
     pub(super) fn greeted(&self, name: &str, node: &str, caller: IpAddr, first: &List) -> Result<&Supervisor, String> {
-        let known = self.known_node(name, caller, first).and_then(|(at, _)| self.resources.get(at));
-        let supervisor = known.ok_or_else(|| self.not_known(name, caller))?;
+        let known = self.known_caller(name, caller).or_else(|| self.known_by_key(name, caller, first));
+        let supervisor =
+            known.and_then(|(at, _)| self.resources.get(at)).ok_or_else(|| self.not_known(name, caller))?;
         supervisor.may_greet(node).map(|()| supervisor)
     }
 

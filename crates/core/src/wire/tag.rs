@@ -12,9 +12,9 @@ use alloc::collections::{BTreeSet, VecDeque};
 use alloc::string::String;
 use alloc::vec::Vec;
 
+use hmac::{Hmac, Mac};
 use sha2::{Digest, Sha256};
 use subtle::ConstantTimeEq;
-use zeroize::Zeroizing;
 
 use super::nv::{List, Value};
 use crate::config::{Address, Key};
@@ -29,8 +29,6 @@ const CALLED: &str = "called";
 const PURPOSE: &[u8] = b"hastmon protocol 1 first message";
 /// Bytes of the tag of one secret. While a secret is being changed there are two.
 const SIZE: usize = 32;
-/// The bytes that SHA-256 takes in at once.
-const BLOCK: usize = 64;
 /// Messages that are remembered: those of a thousand resources, from four nodes over two networks, twice. About half a MiB, and only nodes that have the key
 /// can fill it.
 const MAX_SEEN: usize = 16_384;
@@ -50,7 +48,8 @@ pub enum Shown {
 #[must_use]
 pub fn add(first: List, key: &Key) -> List {
     let covered = first.encode();
-    let tags: Vec<u8> = key.secrets().flat_map(|secret| hmac(secret.as_bytes(), &[PURPOSE, &covered])).collect();
+    let tags: Vec<u8> =
+        key.secrets().filter_map(|secret| hmac(secret.as_bytes(), &[PURPOSE, &covered])).flatten().collect();
     first.with_u8s(NOISE, &tags)
 }
 
@@ -83,7 +82,7 @@ pub(crate) fn verify(first: &List, key: &Key) -> Option<u64> {
     let covered = covered.encode();
     let mut is_right = subtle::Choice::from(0);
     for secret in key.secrets() {
-        let expected = hmac(secret.as_bytes(), &[PURPOSE, &covered]);
+        let expected = hmac(secret.as_bytes(), &[PURPOSE, &covered])?;
         tags.chunks(SIZE).for_each(|tag| is_right |= tag.ct_eq(&expected));
     }
     // Not by its tags: of two anybody can change the order, or leave one out.
@@ -123,24 +122,11 @@ impl Seen {
     }
 }
 
-/// HMAC-SHA256 (RFC 2104). Leaves no copy of the secret behind.
-fn hmac(secret: &[u8], parts: &[&[u8]]) -> [u8; SIZE] {
-    let mut hash = Sha256::new();
-    let mut block = Zeroizing::new([0; BLOCK]);
-    if secret.len() > BLOCK {
-        hash.update(secret);
-        block.iter_mut().zip(hash.finalize_reset()).for_each(|(to, byte)| *to = byte);
-    } else {
-        block.iter_mut().zip(secret).for_each(|(to, byte)| *to = *byte);
-    }
-    let mut keyed = |pad: u8, parts: &[&[u8]]| -> [u8; SIZE] {
-        // Byte by byte, it also takes the place of what the hash has kept of a long secret.
-        block.iter().for_each(|byte| hash.update([byte ^ pad]));
-        parts.iter().for_each(|part| hash.update(part));
-        hash.finalize_reset().into()
-    };
-    let inner = keyed(0x36, parts);
-    keyed(0x5c, &[&inner])
+/// HMAC-SHA256 (RFC 2104).
+fn hmac(secret: &[u8], parts: &[&[u8]]) -> Option<[u8; SIZE]> {
+    // It takes a key of any length.
+    let mac = Hmac::<Sha256>::new_from_slice(secret).ok()?;
+    Some(parts.iter().fold(mac, Mac::chain_update).finalize().into_bytes().into())
 }
 
 #[cfg(test)]
@@ -148,6 +134,7 @@ mod tests {
     use super::*;
     use crate::config::{Algorithm, Secret};
     use alloc::format;
+    use zeroize::Zeroizing;
 
     fn key(secret: &str, former: Option<&str>) -> Key {
         let of = |text: &str| Secret::new(Zeroizing::new(text.into()));
@@ -165,7 +152,7 @@ mod tests {
 
     #[test]
     fn the_mac_is_that_of_rfc_4231() {
-        let hex = |mac: [u8; SIZE]| mac.map(|byte| format!("{byte:02x}")).concat();
+        let hex = |mac: Option<[u8; SIZE]>| mac.unwrap().map(|byte| format!("{byte:02x}")).concat();
         assert_eq!(
             hex(hmac(b"Jefe", &[b"what do ya want ", b"for nothing?"])),
             "5bdcc146bf60754e6a042426089575c75a003f089d2739839dec58b964ec3843"
