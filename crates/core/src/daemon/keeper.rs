@@ -8,6 +8,7 @@
 //! Safety does not rest on this: a lease that is renewed here counts from before the first question, as any, and a worker that hears nothing of it
 //! any more wakes before its end and renews it by itself.
 
+use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use core::ops::RangeInclusive;
@@ -30,13 +31,17 @@ use crate::wire::trunk::Sessions;
 use crate::worker::order::Order;
 
 /// What is due within this part of a heartbeat is done at once: fewer and larger messages, and a process that stays at its work.
-const GROUP_PARTS: u32 = 16;
+const GROUP_PARTS: u32 = 8;
 /// The same for what need not keep its place within the heartbeat: once, and then they are together.
 const STEP_PARTS: u32 = 2;
 /// A worker is asked for a sign of life after this time: nobody needs it before, because one that is to wake and does not is replaced.
 const SIGN_TIME: Duration = Duration::from_secs(20);
 /// In heartbeats, that is so many at least and at most.
 const SIGN_BEATS: RangeInclusive<u32> = 2..=32;
+/// Of hundreds that rest no more than so many are asked in a heartbeat: to wake one costs as much as ten heartbeats of its rest.
+const SIGNS_PER_BEAT: usize = 16;
+/// How late `status` is called for a worker is brought up to date after so many heartbeats.
+const LATENESS_BEATS: u32 = 8;
 /// A call of `status` that has not ended after its time limit, or after so many heartbeats, is the worker's to mind. Not earlier: a busy machine would
 /// wake all workers at once.
 const LATE_BEATS: u32 = 3;
@@ -47,7 +52,8 @@ const MAX_ROUNDS: usize = 4;
 
 #[derive(Debug, Default)]
 pub(crate) struct Keeper {
-    kept: BTreeMap<WorkerId, Kept>,
+    /// Boxed: a map has room for twice as many as it holds.
+    kept: BTreeMap<WorkerId, Box<Kept>>,
     /// When something is due for each of them.
     agenda: BTreeSet<(Instant, WorkerId)>,
     pub(super) trunks: Trunks,
@@ -106,6 +112,7 @@ impl Keeper {
         if self.kept.contains_key(&id) {
             return;
         }
+        let count = resources.len();
         let Some(supervisor) = resources.touch_worker(id).filter(|supervisor| supervisor.may_rest(cx.now)) else {
             return;
         };
@@ -121,7 +128,7 @@ impl Keeper {
         let due = cx.now + heartbeat;
         // Those that have begun together are not looked at together.
         let spread = |beats: u32| u32::try_from(id.0 % u64::from(beats.max(1))).unwrap_or_default();
-        let (unchecked, unasked) = (spread(duties.status_beats), spread(sign_beats(heartbeat)));
+        let (unchecked, unasked) = (spread(duties.status_beats), spread(sign_beats(heartbeat, count)));
         // It has said nothing for some heartbeats itself, as who rests may: after as many again it would be taken for silent.
         let silent = duties.beats.saturating_sub(1);
         let kept = Kept {
@@ -147,7 +154,7 @@ impl Keeper {
         };
         supervisor.on_rest(cx.now);
         self.agenda.insert((due, id));
-        self.kept.insert(id, kept);
+        self.kept.insert(id, Box::new(kept));
         cx.out.push(Action::Order { id, order: Order::Rest { lease: None } });
     }
 
@@ -182,9 +189,8 @@ impl Keeper {
         let until = if is_off(Rule::CountFromAsking) { cx.now } else { began } + held.lease;
         // The worker hears of each renewal: when this daemon dies, it has what it knows of to wait for the next one.
         kept.until = kept.until.max(Some(until));
-        let lateness = kept.lateness.worst(cx.now, kept.heartbeat);
         let (lease, wake_at) = (Carried { epoch: held.ask.epoch, until }, wakes_at(until, kept.heartbeat, held.lease));
-        resources.prolong_of(id).into_iter().for_each(|supervisor| supervisor.on_lease_kept(until, lateness));
+        resources.prolong_of(id).into_iter().for_each(|supervisor| supervisor.on_lease_kept(until));
         cx.out.push(Action::Carry { id, lease, wake_at });
     }
 
@@ -247,7 +253,7 @@ impl Keeper {
     }
 
     /// A worker is gone, or will be.
-    fn forget(&mut self, id: WorkerId) -> Option<Kept> {
+    fn forget(&mut self, id: WorkerId) -> Option<Box<Kept>> {
         let kept = self.kept.remove(&id)?;
         self.agenda.remove(&(kept.due, id));
         kept.check.into_iter().for_each(|check| self.checks.forget(check));
@@ -347,7 +353,7 @@ impl Keeper {
 
     /// Has `status` called for a worker, if it would call it.
     fn check(&mut self, resources: &Resources, cx: &mut Context<'_>, id: WorkerId) {
-        let is_wanted = |kept: &&mut Kept| kept.duties.status.is_some() && kept.check.is_none();
+        let is_wanted = |kept: &&mut Box<Kept>| kept.duties.status.is_some() && kept.check.is_none();
         let Some(kept) = self.kept.get_mut(&id).filter(is_wanted) else { return };
         kept.unchecked += 1;
         if kept.unchecked < kept.duties.status_beats {
@@ -370,10 +376,11 @@ impl Keeper {
     }
 }
 
-/// After how many heartbeats a worker is asked for a sign of life.
-fn sign_beats(heartbeat: Duration) -> u32 {
+/// After how many heartbeats the worker of one of so many resources is asked for a sign of life.
+fn sign_beats(heartbeat: Duration, resources: usize) -> u32 {
     let beats = SIGN_TIME.as_nanos() / heartbeat.as_nanos().max(1);
-    u32::try_from(beats).unwrap_or(u32::MAX).clamp(*SIGN_BEATS.start(), *SIGN_BEATS.end())
+    let beats = u32::try_from(beats).unwrap_or(u32::MAX).clamp(*SIGN_BEATS.start(), *SIGN_BEATS.end());
+    beats.max(u32::try_from(resources / SIGNS_PER_BEAT).unwrap_or(u32::MAX))
 }
 
 impl Kept {
@@ -428,11 +435,15 @@ impl Kept {
     /// A heartbeat of a worker that rests; false: this node's own vote is not to be had for its lease as before, and it must see for itself.
     fn begin_round(&mut self, resources: &mut Resources, cx: &mut Context<'_>, id: WorkerId) -> bool {
         (self.silent, self.unasked) = (self.silent + 1, self.unasked + 1);
-        if self.unasked >= sign_beats(self.heartbeat) {
+        if self.unasked >= sign_beats(self.heartbeat, resources.len()) {
             self.unasked = 0;
             let Some(supervisor) = resources.touch_worker(id) else { return false };
-            supervisor.on_sign_asked(cx.now, self.lateness.worst(cx.now, self.heartbeat));
+            supervisor.on_sign_asked(cx.now);
             cx.out.push(Action::Order { id, order: Order::Rest { lease: self.carried() } });
+        }
+        if self.unasked.is_multiple_of(LATENESS_BEATS) {
+            let lateness = self.lateness.worst(cx.now, self.heartbeat);
+            resources.prolong_of(id).into_iter().for_each(|supervisor| supervisor.note_lateness(lateness));
         }
         let Some(held) = &self.duties.lease else { return true };
         if !resources.prolong_of(id).is_some_and(|supervisor| supervisor.vote_again(cx.now, &held.ask)) {

@@ -46,22 +46,22 @@ impl Supervisor {
         }
     }
 
-    /// A worker that rests has been asked for a sign of life. `lateness`: how late `status` was called for it at worst.
-    pub(crate) fn on_sign_asked(&mut self, now: Instant, lateness: Option<Duration>) {
+    /// A worker that rests has been asked for a sign of life.
+    pub(crate) fn on_sign_asked(&mut self, now: Instant) {
         if self.latest.rests == Rests::Sleeps {
             self.on_rest(now);
         }
-        if let Some(report) = &mut self.report {
-            report.lateness = lateness;
-        }
+    }
+
+    /// How late `status` was called at worst for a worker that rests.
+    pub(crate) fn note_lateness(&mut self, lateness: Option<Duration>) {
+        self.report.iter_mut().for_each(|report| report.lateness = lateness);
     }
 
     /// A majority has renewed the lease of a worker that rests.
-    pub(crate) fn on_lease_kept(&mut self, until: Instant, lateness: Option<Duration>) {
+    pub(crate) fn on_lease_kept(&mut self, until: Instant) {
         self.lease_until = Some(until);
-        let Some(report) = &mut self.report else { return };
-        report.lateness = lateness;
-        if let Some(lease) = &mut report.lease {
+        if let Some(lease) = self.report.as_mut().and_then(|report| report.lease.as_mut()) {
             (lease.until, lease.runs_until) = (Some(until), Some(until));
         }
     }

@@ -506,3 +506,8 @@ fn what_its_worker_watches_is_looked_at_now_and_then() {
     }
     assert_eq!(count, 1);
 }
+
+#[test]
+fn of_hundreds_that_rest_each_is_asked_less_often_for_a_sign_of_life() {
+    assert_eq!([1, 320, 1_000].map(|resources| sign_beats(s(1), resources)), [20, 20, 62]);
+}
