@@ -1,0 +1,142 @@
+//! Who may ask for what.
+
+use super::*;
+
+#[test]
+fn only_remotes_and_friends_are_known() {
+    let bench = DaemonBench::new("");
+    let known = |ip: &str| bench.daemon.knows(ip.parse().unwrap());
+    assert!(["10.0.0.2", "10.0.0.3", "10.0.0.9", "::ffff:10.0.0.9"].into_iter().all(known));
+    assert!(![STRANGER, "10.0.0.1", "::1"].into_iter().any(known));
+}
+
+#[test]
+fn who_is_refused_hears_what_to_do_and_not_whether_there_is_such_a_resource() {
+    let bench = DaemonBench::new("");
+    let told = |name: &str| bench.daemon.not_known(name, STRANGER.parse().unwrap());
+    assert!(told(RESOURCE).ends_with("the same file on both nodes, and type on a: hastmonctl reload"));
+    assert_eq!(told("nosuch"), told(RESOURCE).replace("resource r;", "resource nosuch;"));
+}
+
+#[test]
+fn a_name_is_known_when_it_has_been_looked_up_and_until_it_is_found_elsewhere() {
+    let mut bench = DaemonBench::new("remote tcp4://b.example friendless");
+    let ip = |text: &str| text.parse::<IpAddr>().unwrap();
+    assert_eq!(bench.daemon.names_to_resolve().into_iter().collect::<Vec<_>>(), ["b.example"]);
+    assert!(!bench.daemon.knows(ip("10.0.0.2")));
+    bench.give(Input::Resolved("b.example".to_string(), Ok(vec![ip("10.0.0.2")])));
+    assert!(bench.daemon.knows(ip("10.0.0.2")));
+    bench.set_role(Role::Secondary);
+    let conn = bench.handshake("10.0.0.2", 0);
+    assert!(matches!(bench.answer_to(conn), Some(Answer::Token(_))));
+    bench.give(Input::Resolved("b.example".to_string(), Err("no such host".to_string())));
+    assert!(bench.daemon.knows(ip("10.0.0.2")), "a server of names that fails takes nobody's access");
+    bench.give(Input::Resolved("b.example".to_string(), Ok(vec![ip("10.0.0.3")])));
+    assert!(!bench.daemon.knows(ip("10.0.0.2")));
+}
+
+#[test]
+fn a_name_that_is_not_found_is_told_once_with_its_resources_until_it_was_found() {
+    let mut bench = DaemonBench::new("remote b.example friendless");
+    bench.take();
+    let lost = || Input::Resolved("b.example".to_string(), Err("no such host".to_string()));
+    for _ in 0..3 {
+        bench.give(lost());
+    }
+    let told =
+        |was_known| Event::NameUnknown { why: "no such host".to_string(), resources: names(&[RESOURCE]), was_known };
+    assert_eq!(bench.told(), vec![told(false)]);
+    bench.give(Input::Resolved("b.example".to_string(), Ok(Vec::new())));
+    bench.give(lost());
+    assert_eq!(bench.told().last(), Some(&told(true)));
+}
+
+#[test]
+fn a_handshake_needs_a_remote_and_a_resource_that_is_known() {
+    let mut bench = DaemonBench::new("role_on_start secondary");
+    let denied = |bench: &DaemonBench, conn| bench.refusal(conn).map(|(text, _)| text);
+    for from in [WATCHDOG, STRANGER] {
+        let conn = bench.handshake(from, 0);
+        assert_eq!(denied(&bench, conn), Some("No access to the resource.".to_string()));
+        let conn = bench.token(from, [0; 16]);
+        assert_eq!(denied(&bench, conn), Some("No access to the resource.".to_string()));
+    }
+    let conn = bench.network(B, &Request::Handshake { resource: "nosuch".to_string(), priority: 0 });
+    assert_eq!(denied(&bench, conn), Some("Resource not configured.".to_string()));
+    let conn = bench.control(&Request::Handshake { resource: RESOURCE.to_string(), priority: 0 });
+    assert_eq!(denied(&bench, conn), Some("No access to the resource.".to_string()));
+}
+
+#[test]
+fn with_a_key_both_steps_of_a_handshake_and_every_complaint_must_be_signed() {
+    let mut bench = DaemonBench::new(&format!("role_on_start secondary {KEYED}"));
+    let now = bench.unix_now_s;
+    let unsigned = bench.handshake(B, 0);
+    assert!(bench.refusal(unsigned).unwrap().0.contains("not signed"));
+    let handshake = Request::Handshake { resource: RESOURCE.to_string(), priority: 0 };
+    let conn = signed(&mut bench, B, &handshake, "a long secret of a test", now);
+    let Some(Answer::Token(token)) = bench.answer_to(conn) else { panic!() };
+    let conn = bench.token(B, token);
+    assert!(bench.refusal(conn).unwrap().0.contains("not signed"));
+    let joins = Request::HandshakeToken { resource: RESOURCE.to_string(), token, resuid: 0 };
+    signed(&mut bench, B, &joins, "a long secret of a test", now);
+    assert_eq!(bench.hand_overs().len(), 1);
+    let mut bench = DaemonBench::new(&format!("role_on_start secondary {KEYED}"));
+    for _ in 0..9 {
+        bench.complain(WATCHDOG);
+    }
+    assert_eq!((bench.role(), is_refused(&bench)), (Role::Secondary, true));
+    let complaint = Request::Complaint { resource: RESOURCE.to_string() };
+    for _ in 0..4 {
+        signed(&mut bench, WATCHDOG, &complaint, "a long secret of a test", now);
+    }
+    assert_eq!(bench.role(), Role::Primary);
+}
+
+#[test]
+fn a_complaint_of_a_remote_or_friend_counts_is_not_answered_and_the_connection_closed() {
+    for from in [B, WATCHDOG] {
+        let mut bench = DaemonBench::new("role_on_start secondary");
+        let conn = bench.complain(from);
+        assert!(bench.is_closed(conn) && bench.reply_to(conn).is_none());
+        assert!(bench.told().iter().any(|event| matches!(event, Event::ComplaintHeard { count: 1, .. })));
+    }
+    let mut bench = DaemonBench::new("role_on_start secondary");
+    for _ in 0..9 {
+        bench.complain(STRANGER);
+        bench.control(&Request::Complaint { resource: RESOURCE.to_string() });
+        bench.network(WATCHDOG, &Request::Complaint { resource: "nosuch".to_string() });
+    }
+    assert_eq!(bench.role(), Role::Secondary);
+}
+
+#[test]
+fn a_message_that_makes_no_sense_is_answered_with_its_error_or_not_at_all() {
+    let mut bench = DaemonBench::new("");
+    let unknown_command = List::new().with_u8("type", 1).with_u8("cmd", 9);
+    let no_command = List::new().with_u8("type", 1);
+    let unknown_type = List::new().with_u8("type", 9);
+    for (message, error) in
+        [(unknown_command, Some(4)), (no_command, Some(2)), (unknown_type, None), (List::new(), None)]
+    {
+        let conn = bench.network_list(B, message);
+        let reply = bench.reply_to(conn).map(|(list, _)| RoleReply::decode(&list).unwrap());
+        assert_eq!(reply, error.map(Reply::Failed));
+        assert_eq!(bench.is_closed(conn), error.is_none());
+    }
+    assert!(is_refused(&bench));
+}
+
+#[test]
+fn a_flood_of_refusals_is_told_as_a_count() {
+    let mut bench = DaemonBench::new("");
+    for _ in 0..1000 {
+        bench.give(Input::Refused(STRANGER.parse().unwrap(), "it is in no friends and no remote".to_string()));
+    }
+    let told = bench.told().len();
+    assert!((1..100).contains(&told), "{told}");
+    bench.take();
+    bench.wait(s(60));
+    bench.give(Input::Timer);
+    assert!(matches!(&bench.told()[..], [Event::Repeated { others, .. }] if *others > 900), "{:?}", bench.told());
+}

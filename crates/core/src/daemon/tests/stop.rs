@@ -1,0 +1,83 @@
+//! The end of the daemon.
+
+use super::*;
+
+#[test]
+fn it_exits_when_every_worker_has_ended() {
+    let text = "resource r { exec /x role_on_start primary on a { remote 10.0.0.2 } }\n\
+        resource q { exec /x role_on_start secondary on a { remote 10.0.0.2 } }\n\
+        resource p { exec /x on a { remote 10.0.0.2 } }";
+    let mut bench = DaemonBench::of(config_of(text));
+    let workers: Vec<_> = bench.started().into_iter().map(|(id, _)| id).collect();
+    bench.take();
+    bench.give(Input::Stop);
+    assert_eq!((bench.orders().len(), bench.exits()), (2, false));
+    for worker in workers {
+        assert!(!bench.exits());
+        bench.give(Input::WorkerExited(worker, WorkerExit::Farewell(Farewell::AsOrdered)));
+    }
+    assert!(bench.exits());
+    assert!(matches!(bench.take().last(), Some(Action::Exit)));
+}
+
+#[test]
+fn it_exits_at_once_when_nothing_runs() {
+    let mut bench = DaemonBench::new("");
+    bench.give(Input::Stop);
+    assert!(bench.exits());
+}
+
+#[test]
+fn a_secondary_that_waits_to_be_started_again_is_not_started_any_more() {
+    let mut bench = DaemonBench::new("role_on_start secondary");
+    bench.reports(State::Stopped, None);
+    bench.worker_exits(WorkerExit::Signal(9));
+    bench.take();
+    bench.give(Input::Stop);
+    assert_eq!((bench.started().len(), bench.exits()), (0, true));
+}
+
+#[test]
+fn a_secondary_that_died_before_its_resource_was_known_to_be_stopped_is_followed_by_one_that_stops_it() {
+    let mut bench = DaemonBench::new("role_on_start secondary");
+    bench.worker_exits(WorkerExit::Signal(9));
+    bench.take();
+    bench.give(Input::Stop);
+    assert_eq!((bench.started().len(), bench.started()[0].1.role, bench.exits()), (1, Role::Secondary, false));
+    assert!(matches!(&bench.orders()[..], [Order::Leave { .. }]));
+    bench.worker_ends();
+    assert!(bench.exits());
+}
+
+#[test]
+fn a_worker_that_does_not_end_is_killed() {
+    let mut bench = DaemonBench::new("role_on_start watchdog");
+    bench.give(Input::Stop);
+    bench.wait(s(600));
+    assert!(bench.take().iter().any(|action| matches!(action, Action::KillWorker(_))));
+}
+
+#[test]
+fn nothing_starts_any_more() {
+    let mut bench = DaemonBench::new("role_on_start secondary");
+    bench.give(Input::Stop);
+    bench.take();
+    bench.set_role(Role::Primary);
+    for _ in 0..9 {
+        bench.complain(WATCHDOG);
+    }
+    bench.reload(config("role_on_start primary | heartbeat_interval 2"));
+    let conn = bench.handshake(B, 0);
+    assert_eq!(bench.refusal(conn), Some((Refusal::Busy.to_string(), None)));
+    assert_eq!((bench.role(), bench.started().len()), (Role::Secondary, 0));
+    bench.worker_ends();
+    assert!(bench.exits());
+}
+
+#[test]
+fn callers_that_wait_are_closed() {
+    let mut bench = DaemonBench::new("role_on_start secondary");
+    let conn = bench.handshake(B, 0);
+    bench.give(Input::Stop);
+    assert!(bench.is_closed(conn));
+}

@@ -1,0 +1,69 @@
+//! Names, levels and JSON of events.
+
+use super::*;
+use alloc::string::ToString;
+use serde_json::json;
+
+#[test]
+fn every_kind_has_one_name_in_the_metric_and_in_json() {
+    for kind in Event::KINDS {
+        let error = serde_json::from_value::<Event>(json!({ "kind": kind })).err().map(|error| error.to_string());
+        assert!(!error.unwrap_or_default().contains("unknown variant"), "{kind}");
+    }
+    let forced = Event::Forced;
+    assert_eq!((forced.kind(), serde_json::to_value(&forced).unwrap()), ("forced", json!({ "kind": "forced" })));
+    let many = Event::Repeated { last: Box::new(forced), others: 6 };
+    assert_eq!((many.kind(), many.count()), ("forced", 7));
+}
+
+#[test]
+fn an_event_is_the_same_after_its_way_through_json_and_tells_lengths_of_time_in_milliseconds() {
+    let role = |reason| Event::RoleChanged { old: Role::Primary, new: Role::Secondary, reason };
+    let ended = |hook, outcome| {
+        let output = Vec::from(["no such device".to_string()]);
+        Event::HookEnded { hook, outcome, took: Duration::from_micros(1_234_567), output, parts: Vec::new() }
+    };
+    let start_failed = json!({
+        "kind": "hook_ended",
+        "detail": { "hook": "start", "outcome": { "ended": { "code": 1 } }, "took_ms": 1234.567, "output": ["no such device"] },
+    });
+    let paused =
+        crate::pause::Paused { by: "root".to_string(), since_unix_s: 1, left: Some(Duration::from_millis(90)) };
+    let pause = Pause { version: 3, node: "a".to_string(), paused: Some(paused) };
+    let told = json!({
+        "kind": "paused",
+        "detail": { "version": 3, "node": "a", "paused": { "by": "root", "since_unix_s": 1, "left_ms": 90.0 } },
+    });
+    let events = [
+        (Event::Paused(pause), Some(told)),
+        (Event::PausedTooLong(Pause::default()), None),
+        (ended(Hook::Start, Outcome::Ended(Exit::Code(1))), Some(start_failed)),
+        (ended(Hook::Role { old: Role::Init, new: Role::Primary }, Outcome::TimedOut(Duration::from_secs(5))), None),
+        (ended(Hook::Stop, Outcome::Unkillable), None),
+        (role(RoleReason::GaveUp(GiveUp::LeaseLost { late: Duration::from_millis(3) })), None),
+        (role(RoleReason::GaveUp(GiveUp::Isolated(Duration::from_millis(3300)))), None),
+        (role(RoleReason::Operator("hastmonctl (uid 0)".to_string())), None),
+        (Event::WorkerDied { how: "was killed".to_string(), then: WorkerNext::Role(Role::Init) }, None),
+        (
+            Event::Repeated { last: Box::new(Event::HookDropped(Hook::Complain)), others: 3 },
+            Some(json!({
+                "kind": "repeated", "detail": { "last": { "kind": "hook_dropped", "detail": "complain" }, "others": 3 },
+            })),
+        ),
+    ];
+    for (event, expected) in events {
+        let json = serde_json::to_value(&event).unwrap();
+        assert_eq!(serde_json::from_value::<Event>(json.clone()).unwrap(), event, "{json}");
+        expected.into_iter().for_each(|expected| assert_eq!(json, expected));
+    }
+}
+
+#[test]
+fn a_hook_that_did_its_work_is_told_to_those_alone_who_look_for_a_fault() {
+    let level = |hook, code| {
+        let outcome = Outcome::Ended(Exit::Code(code));
+        Event::HookEnded { hook, outcome, took: Duration::ZERO, output: Vec::new(), parts: Vec::new() }.level()
+    };
+    assert_eq!([level(Hook::Start, 0), level(Hook::Status, 0), level(Hook::Status, 1)], [Level::Debug; 3]);
+    assert_eq!([level(Hook::Start, 1), level(Hook::Stop, 1), level(Hook::Status, 2)], [Level::Warning; 3]);
+}

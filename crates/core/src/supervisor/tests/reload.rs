@@ -1,0 +1,100 @@
+//! What new settings change for one resource.
+
+use super::*;
+
+fn changed() -> Event {
+    Event::Reloaded { changes: "1 changed (r), 0 as before".to_string() }
+}
+
+#[test]
+fn the_same_settings_change_nothing() {
+    for role in Role::ALL {
+        let mut bench = daemon(role);
+        bench.reload(config(""));
+        let told = bench.told();
+        assert!(matches!(bench.take()[..], [Action::Adopt, Action::Event(None, _)]));
+        assert_eq!(told, [Event::Reloaded { changes: "1 as before".to_string() }]);
+    }
+}
+
+#[test]
+fn new_settings_go_to_the_worker_which_goes_on() {
+    let mut bench = daemon(Role::Primary);
+    let worker = bench.worker();
+    bench.reload(config("timeout 3"));
+    assert_eq!(bench.told(), [Event::Reconfigured { restart: false, after_pause: false }, changed()]);
+    assert!(matches!(&bench.orders()[..], [Order::Reconfigure(settings)] if settings.timeout == s(3)));
+    assert_eq!(bench.worker(), worker);
+}
+
+#[test]
+fn one_that_had_a_longer_heartbeat_is_not_taken_for_stuck() {
+    for (role, limit) in [(Role::Primary, s(3)), (Role::Secondary, s(3)), (Role::Watchdog, s(6))] {
+        let mut bench = daemon_with(role, "heartbeat_interval 600");
+        bench.worker_begins();
+        bench.wait(s(500));
+        bench.take();
+        bench.reload(config("heartbeat_interval 1"));
+        bench.wait(limit - ms(1));
+        assert_eq!(bench.told(), [Event::Reconfigured { restart: false, after_pause: false }, changed()], "{role}");
+    }
+}
+
+#[test]
+fn a_new_script_ends_the_worker_with_the_old_one_and_starts_it_with_the_new_one() {
+    for role in [Role::Primary, Role::Secondary, Role::Watchdog] {
+        let mut bench = daemon(role);
+        bench.reload(config("exec /other"));
+        assert_eq!(bench.told(), [Event::Reconfigured { restart: true, after_pause: false }, changed()]);
+        // The next worker has another script, which does not find what this one may leave.
+        assert!(matches!(&bench.orders()[..], [Order::Leave { .. }]));
+        bench.worker_ends();
+        let started = &bench.started()[0].1;
+        assert_eq!((started.role, started.changed_from, &started.resource.exec), (role, None, &"/other".into()));
+    }
+}
+
+#[test]
+fn who_asks_is_told_what_it_stops_here() {
+    let other_name = "resource q { exec /x on a { remote 10.0.0.2 } }";
+    for (next, told) in [
+        (config("exec /other"), "1 changed (r), 0 as before. Stops here and starts anew: r"),
+        (config_of(other_name), "1 added (q), 1 removed (r), 0 as before. Stops here: r"),
+        (config("timeout 3"), "1 changed (r), 0 as before"),
+    ] {
+        let mut bench = daemon(Role::Primary);
+        report(&mut bench, State::Run);
+        bench.take();
+        bench.reload(next);
+        assert_eq!(bench.told().last(), Some(&Event::Reloaded { changes: told.to_string() }));
+    }
+}
+
+#[test]
+fn a_worker_is_told_whether_there_are_friends_and_not_who() {
+    let many = "friends 10.0.0.7 10.0.0.8 10.0.0.9";
+    let mut bench = DaemonBench::new(many);
+    bench.set_role(Role::Primary);
+    assert_eq!(bench.started()[0].1.resource.friends.len(), 1);
+    bench.reload(config(&alloc::format!("{many} timeout 3")));
+    assert!(matches!(&bench.orders()[..], [Order::Reconfigure(settings)] if settings.friends.len() == 1));
+    assert_eq!(bench.daemon.resources()[0].settings().friends.len(), 3);
+}
+
+#[test]
+fn settings_that_change_while_a_worker_ends_are_those_of_the_next_one() {
+    let mut bench = daemon(Role::Primary);
+    bench.set_role(Role::Secondary);
+    bench.reload(config("timeout 3"));
+    bench.worker_ends();
+    assert_eq!(bench.started()[0].1.resource.timeout, s(3));
+}
+
+#[test]
+fn new_counts_hold_for_the_next_complaint() {
+    let mut bench = daemon(Role::Secondary);
+    complain(&mut bench, 2);
+    bench.reload(config("complaint_count 1"));
+    complain(&mut bench, 1);
+    assert_eq!(bench.role(), Role::Primary);
+}

@@ -1,0 +1,107 @@
+//! Which role a resource has, and what a change of it starts and ends.
+
+use super::*;
+
+#[test]
+fn a_worker_runs_in_every_role_but_init_from_the_moment_the_role_is_set() {
+    for role in [Role::Primary, Role::Secondary, Role::Watchdog] {
+        let mut bench = DaemonBench::new("");
+        bench.set_role(role);
+        let [(_, assignment)] = &bench.started()[..] else { panic!("{:?}", bench.actions) };
+        assert_eq!((assignment.role, assignment.changed_from), (role, Some(Role::Init)));
+        assert_eq!(assignment.replaces, None);
+    }
+    assert_eq!(DaemonBench::new("").started().len(), 0);
+}
+
+#[test]
+fn the_role_at_the_start_is_taken_up() {
+    let bench = DaemonBench::new("role_on_start watchdog");
+    assert_eq!(bench.started()[0].1.role, Role::Watchdog);
+    assert!(matches!(bench.told()[0], Event::RoleChanged { reason: RoleReason::Start, .. }));
+}
+
+#[test]
+fn the_worker_of_the_old_role_ends_before_the_new_one_starts() {
+    for (old, new) in Role::ALL.into_iter().flat_map(|old| Role::ALL.map(|new| (old, new))) {
+        if old == new || old == Role::Init {
+            continue;
+        }
+        let mut bench = daemon(old);
+        bench.set_role(new);
+        assert_eq!((bench.role(), bench.started().len()), (new, 0), "{old} {new}");
+        // After a secondary, nobody but a primary looks for what it could not stop.
+        let leaves = old == Role::Secondary && new != Role::Primary;
+        match &bench.orders()[..] {
+            [Order::Leave { .. }] => assert!(leaves, "{old} {new}"),
+            [Order::End { .. }] => assert!(!leaves, "{old} {new}"),
+            orders => panic!("{old} {new}: {orders:?}"),
+        }
+        bench.worker_ends();
+        let [(_, assignment)] = &bench.started()[..] else { panic!("{old} {new}: {:?}", bench.actions) };
+        assert_eq!((assignment.role, assignment.changed_from), (new, Some(old)));
+    }
+}
+
+#[test]
+fn the_role_that_it_has_is_set_without_any_effect() {
+    for role in Role::ALL {
+        let mut bench = daemon(role);
+        bench.set_role(role);
+        let actions = bench.take();
+        let told = |action: &Action| matches!(action, Action::Event(_, Event::Commanded { .. }));
+        assert!(matches!(&actions[..], [asked, Action::Reply { .. }] if told(asked)), "{role}");
+    }
+}
+
+#[test]
+fn the_last_of_several_quick_changes_counts() {
+    let mut bench = daemon(Role::Primary);
+    for role in [Role::Secondary, Role::Init, Role::Watchdog, Role::Secondary] {
+        bench.set_role(role);
+    }
+    assert_eq!((bench.orders().len(), bench.started().len()), (1, 0));
+    bench.worker_ends();
+    let started = bench.started();
+    assert_eq!(started.len(), 1);
+    assert_eq!((started[0].1.role, started[0].1.changed_from), (Role::Secondary, Some(Role::Primary)));
+}
+
+#[test]
+fn a_change_there_and_back_is_not_told_to_the_script() {
+    let mut bench = daemon(Role::Primary);
+    bench.set_role(Role::Secondary);
+    bench.set_role(Role::Primary);
+    bench.worker_ends();
+    assert_eq!((bench.started()[0].1.role, bench.started()[0].1.changed_from), (Role::Primary, None));
+}
+
+#[test]
+fn after_init_is_told_nothing_runs() {
+    let mut bench = daemon(Role::Primary);
+    bench.set_role(Role::Init);
+    bench.worker_ends();
+    assert_eq!(bench.started()[0].1.role, Role::Init);
+    bench.worker_ends();
+    assert_eq!(bench.daemon.resources()[0].worker(), None);
+    assert_eq!(bench.daemon.next_deadline(), None);
+}
+
+#[test]
+fn a_worker_that_does_not_end_is_killed_after_all_that_it_may_still_do() {
+    let mut bench = daemon(Role::Primary);
+    bench.set_role(Role::Init);
+    let id = bench.worker();
+    // Three times stop (10 s) and status (5 s) with 4 s of grace each and a pause of 1 s, then two hooks of 20 s with 4 s.
+    let budget = s(3 * (10 + 5 + 8 + 1) + 2 * 24);
+    bench.wait(budget - ms(1));
+    let killed =
+        |bench: &DaemonBench| bench.actions.iter().any(|action| matches!(action, Action::KillWorker(of) if *of == id));
+    assert!(!killed(&bench));
+    bench.wait(ms(1));
+    assert!(killed(&bench));
+    assert!(bench.told().contains(&Event::WorkerKilled(WorkerFault::DoesNotEnd)));
+    bench.take();
+    bench.wait(s(600));
+    assert!(bench.take().is_empty(), "once");
+}

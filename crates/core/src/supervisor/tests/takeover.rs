@@ -1,0 +1,203 @@
+//! When complaints make a secondary take over.
+
+use super::*;
+
+#[test]
+fn it_needs_more_complaints_than_the_count() {
+    let mut bench = daemon(Role::Secondary);
+    complain(&mut bench, 3);
+    assert_eq!((bench.role(), bench.told().len()), (Role::Secondary, 3));
+    complain(&mut bench, 1);
+    assert_eq!(bench.role(), Role::Primary);
+    assert!(matches!(
+        bench.told().last(),
+        Some(Event::RoleChanged { reason: RoleReason::Takeover { complaints: 4 }, .. })
+    ));
+    assert!(matches!(bench.orders().last(), Some(Order::End { hurry: true, .. })));
+}
+
+#[test]
+fn complaints_older_than_the_interval_do_not_count() {
+    let mut bench = daemon_with(Role::Secondary, "complaint_interval 5");
+    complain(&mut bench, 3);
+    bench.wait(s(5) + ms(1));
+    complain(&mut bench, 3);
+    assert_eq!(bench.role(), Role::Secondary);
+    bench.wait(s(5));
+    complain(&mut bench, 1);
+    assert_eq!(bench.role(), Role::Primary);
+}
+
+#[test]
+fn only_a_secondary_takes_over() {
+    for role in [Role::Init, Role::Primary, Role::Watchdog] {
+        let mut bench = daemon(role);
+        complain(&mut bench, 10);
+        assert_eq!((bench.role(), bench.told().len()), (role, 0));
+    }
+}
+
+#[test]
+fn the_script_of_the_secondary_hears_of_each_complaint() {
+    let mut bench = daemon(Role::Secondary);
+    complain(&mut bench, 2);
+    assert_eq!(bench.orders(), [Order::Complaint, Order::Complaint]);
+}
+
+#[test]
+fn a_connection_from_a_primary_clears_the_complaints_and_forbids_it() {
+    let mut bench = daemon(Role::Secondary);
+    complain(&mut bench, 3);
+    bench.connect(B, 100);
+    complain(&mut bench, 9);
+    assert_eq!((bench.role(), stays(&bench)), (Role::Secondary, Some(StaysSecondary::Connected)));
+}
+
+#[test]
+fn complaints_that_came_long_before_the_connection_broke_do_not_count() {
+    let mut bench = daemon(Role::Secondary);
+    let link = bench.connect(B, 100);
+    for _ in 0..10 {
+        complain(&mut bench, 1);
+        bench.wait(s(1));
+    }
+    let worker = bench.worker();
+    bench.give(Input::Worker(worker, ToDaemon::PrimaryGone(link)));
+    // Of those before, only that of the last heartbeat counts.
+    complain(&mut bench, 2);
+    assert_eq!(bench.role(), Role::Secondary);
+    complain(&mut bench, 1);
+    assert_eq!(bench.role(), Role::Primary);
+}
+
+#[test]
+fn the_remote_whose_connection_was_lost_is_replaced() {
+    let mut bench = daemon(Role::Secondary);
+    let link = bench.connect(C, 100);
+    let worker = bench.worker();
+    bench.give(Input::Worker(worker, ToDaemon::PrimaryGone(link)));
+    complain(&mut bench, 4);
+    bench.take();
+    bench.worker_ends();
+    assert_eq!(bench.started()[0].1.replaces, Some(address(C)));
+}
+
+#[test]
+fn a_remote_whose_connection_ended_with_our_own_worker_is_not_taken_for_dead() {
+    let mut bench = daemon(Role::Secondary);
+    bench.connect(B, 100);
+    bench.take();
+    bench.set_role(Role::Primary);
+    bench.worker_ends();
+    assert_eq!(bench.started()[0].1.replaces, None);
+}
+
+#[test]
+fn the_loss_of_a_connection_that_has_been_replaced_changes_nothing() {
+    let mut bench = daemon(Role::Secondary);
+    let old = bench.connect(B, 100);
+    bench.connect(C, 100);
+    let worker = bench.worker();
+    bench.give(Input::Worker(worker, ToDaemon::PrimaryGone(old)));
+    complain(&mut bench, 9);
+    assert_eq!((bench.role(), stays(&bench)), (Role::Secondary, Some(StaysSecondary::Connected)));
+}
+
+#[test]
+fn a_secondary_that_has_not_finished_its_change_stays() {
+    let mut bench = daemon(Role::Primary);
+    bench.set_role(Role::Secondary);
+    complain(&mut bench, 9);
+    assert_eq!((bench.role(), stays(&bench)), (Role::Secondary, Some(StaysSecondary::Changing)));
+}
+
+#[test]
+fn complaints_that_came_while_it_became_secondary_do_not_count() {
+    let mut bench = daemon(Role::Primary);
+    bench.set_role(Role::Secondary);
+    complain(&mut bench, 9);
+    bench.worker_ends();
+    complain(&mut bench, 3);
+    assert_eq!(bench.role(), Role::Secondary);
+    complain(&mut bench, 1);
+    assert_eq!(bench.role(), Role::Primary);
+}
+
+#[test]
+fn after_failed_starts_it_holds_off_for_the_complaint_interval() {
+    let mut bench = daemon_with(Role::Primary, "complaint_interval 30");
+    bench.worker_exits(WorkerExit::Farewell(Farewell::GaveUp(GiveUp::StartsFailed(5))));
+    assert_eq!(bench.role(), Role::Secondary);
+    bench.wait(s(30) - ms(1));
+    complain(&mut bench, 9);
+    assert_eq!((bench.role(), stays(&bench)), (Role::Secondary, Some(StaysSecondary::HoldsOff(ms(1)))));
+    bench.wait(ms(1));
+    complain(&mut bench, 1);
+    assert_eq!(bench.role(), Role::Primary);
+}
+
+#[test]
+fn an_operator_ends_the_hold_off() {
+    let mut bench = daemon(Role::Primary);
+    bench.worker_exits(WorkerExit::Farewell(Farewell::GaveUp(GiveUp::StartsFailed(5))));
+    bench.set_role(Role::Init);
+    bench.set_role(Role::Secondary);
+    bench.worker_ends();
+    complain(&mut bench, 4);
+    assert_eq!(bench.role(), Role::Primary);
+}
+
+#[test]
+fn who_gave_up_for_another_reason_does_not_hold_off() {
+    let outranked = GiveUp::Outranked { remote: B.to_string(), theirs: 1, ours: 100 };
+    for why in [GiveUp::Isolated(s(3)), outranked] {
+        let mut bench = daemon(Role::Primary);
+        bench.worker_exits(WorkerExit::Farewell(Farewell::GaveUp(why)));
+        assert_eq!(bench.role(), Role::Secondary);
+        complain(&mut bench, 4);
+        assert_eq!(bench.role(), Role::Primary);
+    }
+}
+
+#[test]
+fn complaints_from_before_it_was_secondary_do_not_count() {
+    let mut bench = daemon(Role::Primary);
+    complain(&mut bench, 9);
+    bench.set_role(Role::Secondary);
+    complain(&mut bench, 9);
+    bench.worker_ends();
+    complain(&mut bench, 3);
+    assert_eq!(bench.role(), Role::Secondary);
+    complain(&mut bench, 1);
+    assert_eq!(bench.role(), Role::Primary);
+}
+
+#[test]
+fn who_has_yielded_to_an_equal_holds_off_for_a_while_that_is_left_to_chance() {
+    // The bench throws the number of the connection: 5, the fifth of eight. Before that come complaint_count and one heartbeats.
+    let mut bench = daemon_after(Role::Secondary, Role::Primary);
+    while bench.handshake(B, 101) != ConnId(4) {}
+    bench.handshake(B, 100);
+    bench.worker_ends();
+    bench.wait(s(4 + 5) - ms(1));
+    complain(&mut bench, 4);
+    assert_eq!((bench.role(), stays(&bench)), (Role::Secondary, Some(StaysSecondary::HoldsOff(ms(1)))));
+    bench.wait(ms(1));
+    complain(&mut bench, 1);
+    assert_eq!(bench.role(), Role::Primary);
+    // A better one needs no dice: it will not yield in turn.
+    let mut bench = daemon_after(Role::Secondary, Role::Primary);
+    bench.handshake(B, 99);
+    bench.worker_ends();
+    complain(&mut bench, 4);
+    assert_eq!(bench.role(), Role::Primary);
+}
+
+#[test]
+fn a_worker_that_waits_to_be_started_again_does_not_delay_it() {
+    let mut bench = daemon(Role::Secondary);
+    bench.worker_exits(WorkerExit::Signal(9));
+    bench.take();
+    complain(&mut bench, 4);
+    assert_eq!(bench.started()[0].1.role, Role::Primary);
+}

@@ -1,0 +1,313 @@
+//! What follows when a worker ends, hangs or cannot be started.
+
+use super::*;
+
+#[test]
+fn one_that_is_killed_or_ends_with_75_is_started_again_after_a_second() {
+    for exit in [WorkerExit::Signal(9), WorkerExit::Signal(6), WorkerExit::Code(75), WorkerExit::Code(0)] {
+        for role in [Role::Primary, Role::Secondary, Role::Watchdog] {
+            let mut bench = daemon(role);
+            bench.worker_exits(exit.clone());
+            bench.wait(s(1) - ms(1));
+            assert_eq!((bench.role(), bench.started().len()), (role, 0), "{exit:?}");
+            bench.wait(ms(1));
+            assert_eq!((bench.started()[0].1.role, bench.started()[0].1.changed_from), (role, None));
+        }
+    }
+}
+
+#[test]
+fn one_that_ends_at_once_again_and_again_does_not_fill_the_log() {
+    let ends_within = |lease: Option<LeaseReport>| {
+        let mut bench = DaemonBench::with_lease("", "");
+        bench.set_role(if lease.is_some() { Role::Primary } else { Role::Secondary });
+        let (until, end) = (bench.now + s(3), bench.now + s(600));
+        if let Some(lease) = lease {
+            let lease = LeaseReport { until: Some(until), runs_until: Some(until), ..lease };
+            bench.reports(State::Run, Some(lease));
+        }
+        let (mut ends, mut early) = (0, 0);
+        let (mut last, mut longest) = (bench.now, Duration::ZERO);
+        while bench.now < end {
+            if bench.daemon.resources()[0].worker().is_some() {
+                bench.worker_exits(WorkerExit::Code(75));
+                ends += 1;
+                early += u32::from(bench.now < until);
+                longest = longest.max(bench.now.since(last));
+                last = bench.now;
+            }
+            bench.wait(ms(50));
+        }
+        (ends, early, longest)
+    };
+    let (ends, ..) = ends_within(None);
+    assert!((15..40).contains(&ends), "{ends}");
+    // What runs must be stopped before the lease is over, whatever that takes.
+    let (_, early, longest) = ends_within(Some(LeaseReport::default()));
+    assert!(early >= 9, "{early}");
+    // Nor does it wait for long afterwards: another node may run it, too.
+    assert!(longest <= s(1) + ms(50), "{longest:?}");
+}
+
+#[test]
+fn one_that_cannot_be_started_is_tried_again_after_a_second_and_tells_the_role_then() {
+    let mut bench = daemon(Role::Primary);
+    for (why, told) in [("no memory", 1), ("no memory", 0), ("no descriptors", 1)] {
+        bench.worker_exits(WorkerExit::NotStarted(why.to_string()));
+        let events = bench.told();
+        assert!(events.iter().all(|event| matches!(event, Event::WorkerNotStarted { .. })));
+        assert_eq!(events.len(), told, "the same reason is told once: {events:?}");
+        bench.take();
+        bench.wait(s(1));
+        assert_eq!(bench.started()[0].1.changed_from, Some(Role::Init));
+    }
+}
+
+#[test]
+fn one_that_was_started_for_a_last_stop_and_dies_at_once_is_followed_after_a_pause() {
+    let mut bench = daemon(Role::Primary);
+    report(&mut bench, State::Run);
+    bench.wait(s(60));
+    bench.set_role(Role::Init);
+    for _ in 0..5 {
+        bench.take();
+        bench.worker_exits(WorkerExit::Signal(9));
+        assert_eq!(bench.started().len(), 0);
+        bench.wait(s(1));
+        assert_eq!(bench.started().len(), 1);
+    }
+}
+
+#[test]
+fn any_other_end_leads_back_to_the_previous_role() {
+    for (previous, role) in
+        [(Role::Init, Role::Primary), (Role::Secondary, Role::Primary), (Role::Init, Role::Watchdog)]
+    {
+        let mut bench = daemon_after(previous, role);
+        report(&mut bench, State::Stopped);
+        bench.worker_exits(WorkerExit::Code(70));
+        assert_eq!(bench.role(), previous);
+    }
+}
+
+#[test]
+fn one_that_says_nothing_for_heartbeats_is_told_once_and_so_is_its_return() {
+    // A watchdog's may sleep for three.
+    for (role, limit) in [(Role::Primary, s(3)), (Role::Secondary, s(3)), (Role::Watchdog, s(6))] {
+        let mut bench = daemon(role);
+        bench.worker_begins();
+        bench.take();
+        for _ in 0..5 {
+            bench.wait(limit - ms(1));
+            report(&mut bench, State::Stopped);
+        }
+        assert_eq!(bench.told(), []);
+        bench.wait(limit - ms(1));
+        assert_eq!(bench.told(), []);
+        bench.wait(s(60));
+        assert_eq!(bench.told(), [Event::WorkerStuck { silent_for: limit }]);
+        assert!(bench.daemon.resources()[0].stuck_for(bench.now).is_some());
+        bench.take();
+        report(&mut bench, State::Stopped);
+        assert_eq!(bench.told(), [Event::WorkerBack]);
+        assert_eq!(bench.daemon.resources()[0].stuck_for(bench.now), None);
+    }
+}
+
+#[test]
+fn failing_makes_nobody_primary() {
+    let mut bench = daemon_after(Role::Primary, Role::Watchdog);
+    bench.worker_exits(WorkerExit::Code(70));
+    assert_eq!(bench.role(), Role::Secondary);
+    let mut bench = daemon_after(Role::Primary, Role::Secondary);
+    bench.worker_exits(WorkerExit::Code(70));
+    assert_eq!(bench.role(), Role::Secondary);
+    bench.take();
+    bench.wait(s(1));
+    assert_eq!(bench.started()[0].1.role, Role::Secondary);
+}
+
+#[test]
+fn news_of_a_worker_that_is_no_more_change_nothing() {
+    let mut bench = daemon(Role::Secondary);
+    let old = bench.worker();
+    bench.worker_exits(WorkerExit::Signal(9));
+    bench.wait(s(1));
+    bench.take();
+    bench.give(Input::WorkerExited(old, WorkerExit::Code(70)));
+    bench.give(Input::WorkerStarted(old, 4711));
+    bench.give(Input::Worker(old, ToDaemon::PrimaryGone(LinkId(1))));
+    bench.give(Input::Worker(
+        old,
+        ToDaemon::Report(Box::new(Report {
+            state: State::Run,
+            attempts: 9,
+            remotes: Vec::new(),
+            ended: 0,
+            lease: None,
+            lateness: None,
+            statuses: Vec::new(),
+            failures: Vec::new(),
+        })),
+    ));
+    assert!(bench.take().is_empty());
+    assert_eq!(bench.daemon.resources()[0].report(), None);
+}
+
+#[test]
+fn what_a_dead_primary_has_left_running_is_stopped_when_no_other_worker_will() {
+    for role in [Role::Init, Role::Watchdog] {
+        let mut bench = daemon(Role::Primary);
+        report(&mut bench, State::Run);
+        bench.worker_exits(WorkerExit::Signal(9));
+        bench.take();
+        bench.set_role(role);
+        let [(_, cleaner)] = &bench.started()[..] else { panic!("{:?}", bench.actions) };
+        // A secondary never starts it, and one that is told to leave stops what it is not sure of.
+        assert_eq!((cleaner.role, cleaner.changed_from), (Role::Secondary, None));
+        assert!(matches!(bench.orders()[..], [Order::Leave { .. }]));
+        bench.take();
+        bench.worker_ends();
+        assert_eq!((bench.started()[0].1.role, bench.started()[0].1.changed_from), (role, Some(Role::Primary)));
+    }
+}
+
+#[test]
+fn what_a_dead_primary_has_left_running_is_stopped_before_the_daemon_exits() {
+    let mut bench = daemon(Role::Primary);
+    report(&mut bench, State::Run);
+    bench.worker_exits(WorkerExit::Signal(9));
+    bench.take();
+    bench.give(Input::Stop);
+    assert_eq!((bench.started().len(), bench.exits()), (1, false));
+    bench.worker_ends();
+    assert!(bench.exits());
+}
+
+#[test]
+fn one_that_dies_while_it_stops_the_resource_is_followed_by_another_and_then_it_is_said_loudly() {
+    let mut bench = daemon(Role::Primary);
+    report(&mut bench, State::Run);
+    bench.give(Input::Stop);
+    for _ in 0..MAX_LAST_WORKERS {
+        bench.take();
+        bench.worker_exits(WorkerExit::Signal(9));
+        assert!(matches!(bench.told()[..], [Event::WorkerDied { then: WorkerNext::Restart, .. }]));
+        bench.wait(RESTART_PAUSE - ms(1));
+        assert_eq!((bench.started().len(), bench.exits()), (0, false));
+        bench.wait(ms(1));
+        let [(id, follower)] = &bench.started()[..] else { panic!("{:?}", bench.actions) };
+        assert_eq!((follower.role, follower.changed_from), (Role::Secondary, None));
+        let leaves =
+            |action: &Action| matches!(action, Action::Order { id: of, order: Order::Leave { .. } } if of == id);
+        assert!(bench.actions.iter().any(leaves));
+        assert!(!bench.exits());
+    }
+    bench.take();
+    bench.worker_exits(WorkerExit::Signal(9));
+    bench.wait(RESTART_PAUSE);
+    assert_eq!((bench.started().len(), bench.exits()), (0, true));
+    assert!(matches!(bench.told()[..], [Event::WorkerDied { .. }, Event::MayStillRun]));
+    assert_eq!(bench.daemon.left_to_itself(), [RESOURCE]);
+}
+
+#[test]
+fn what_a_reload_could_not_stop_is_not_told_again_at_the_end() {
+    let mut bench = daemon(Role::Primary);
+    report(&mut bench, State::Run);
+    bench.reload(config_of("resource other { exec /x on a { remote 10.0.0.2 } }"));
+    while let Some(worker) = bench.daemon.resources().iter().find_map(Supervisor::worker) {
+        bench.give(Input::WorkerExited(worker, WorkerExit::Signal(9)));
+        bench.wait(RESTART_PAUSE);
+    }
+    assert!(bench.told().contains(&Event::MayStillRun));
+    bench.give(Input::Stop);
+    assert!(bench.exits() && bench.daemon.left_to_itself().is_empty());
+}
+
+#[test]
+fn the_last_worker_is_one_of_three_only_while_the_daemon_or_the_resource_goes() {
+    let mut bench = daemon(Role::Primary);
+    report(&mut bench, State::Run);
+    bench.set_role(Role::Init);
+    for _ in 0..10 {
+        bench.take();
+        bench.worker_exits(WorkerExit::Signal(9));
+        bench.wait(RESTART_PAUSE);
+        assert_eq!((bench.started().len(), bench.started()[0].1.role), (1, Role::Secondary));
+    }
+    bench.worker_ends();
+    assert_eq!(bench.started().last().unwrap().1.role, Role::Init);
+}
+
+/// A primary whose `stop` has failed for the last time, in a role in which nobody looks after the resource.
+fn not_stopped(role: Role) -> DaemonBench {
+    let mut bench = daemon(Role::Primary);
+    report(&mut bench, State::Run);
+    bench.set_role(role);
+    report(&mut bench, State::Failed);
+    bench.take();
+    bench.worker_ends();
+    bench
+}
+
+#[test]
+fn what_could_not_be_stopped_is_stopped_again_at_every_heartbeat_until_that_works() {
+    for role in [Role::Init, Role::Watchdog] {
+        let mut bench = not_stopped(role);
+        for _ in 0..10 {
+            assert_eq!(bench.started().len(), 0);
+            bench.take();
+            bench.wait(s(1));
+            let [(id, follower)] = &bench.started()[..] else { panic!("{:?}", bench.actions) };
+            assert_eq!((follower.role, follower.changed_from), (Role::Secondary, None));
+            let leaves =
+                |action: &Action| matches!(action, Action::Order { id: of, order: Order::Leave { .. } } if of == id);
+            assert!(bench.actions.iter().any(leaves));
+            report(&mut bench, State::Failed);
+            bench.take();
+            bench.worker_ends();
+        }
+        bench.wait(s(1));
+        report(&mut bench, State::Stopped);
+        bench.take();
+        bench.worker_ends();
+        assert_eq!((bench.started()[0].1.role, bench.started()[0].1.changed_from), (role, Some(Role::Primary)));
+    }
+}
+
+#[test]
+fn what_could_not_be_stopped_is_found_by_the_worker_of_a_role_that_looks_after_it() {
+    for role in [Role::Primary, Role::Secondary] {
+        let mut bench = not_stopped(Role::Init);
+        bench.take();
+        bench.set_role(role);
+        let [(_, started)] = &bench.started()[..] else { panic!("{:?}", bench.actions) };
+        assert_eq!(started.role, role);
+        assert!(bench.orders().is_empty());
+    }
+}
+
+#[test]
+fn what_could_not_be_stopped_is_tried_by_one_more_worker_when_the_daemon_ends() {
+    let mut bench = not_stopped(Role::Init);
+    bench.take();
+    bench.give(Input::Stop);
+    assert_eq!((bench.started().len(), bench.exits()), (1, false));
+    report(&mut bench, State::Failed);
+    bench.worker_ends();
+    assert!(bench.exits());
+}
+
+#[test]
+fn a_dead_worker_whose_resource_was_found_stopped_since_needs_no_other() {
+    let mut bench = daemon(Role::Primary);
+    report(&mut bench, State::Run);
+    bench.worker_exits(WorkerExit::Signal(9));
+    bench.set_role(Role::Secondary);
+    report(&mut bench, State::Stopped);
+    bench.take();
+    bench.set_role(Role::Init);
+    bench.worker_ends();
+    assert_eq!(bench.started()[0].1.role, Role::Init);
+}

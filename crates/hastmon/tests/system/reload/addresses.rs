@@ -1,0 +1,152 @@
+//! Sockets and names change at a reload, without a gap.
+
+use super::*;
+
+/// Calls `works` in a loop while `change` runs: how often it did. Panics when it once does not.
+fn while_it_works(works: impl Fn() -> bool + Sync, change: impl FnOnce()) -> usize {
+    let over = AtomicBool::new(false);
+    std::thread::scope(|scope| {
+        let knocking = scope.spawn(|| {
+            let mut times = 0;
+            while !over.load(Ordering::Relaxed) {
+                assert!(works(), "a gap, after {times} times without one");
+                times += 1;
+            }
+            times
+        });
+        // Set even when the change fails, so that the thread ends.
+        struct Over<'a>(&'a AtomicBool);
+        impl Drop for Over<'_> {
+            fn drop(&mut self) {
+                self.0.store(true, Ordering::Relaxed);
+            }
+        }
+        let guard = Over(&over);
+        change();
+        drop(guard);
+        knocking.join().unwrap()
+    })
+}
+
+/// A port that nobody listens on, on any address of this host.
+fn free_port() -> u16 {
+    TcpListener::bind((Ipv4Addr::UNSPECIFIED, 0)).unwrap().local_addr().unwrap().port()
+}
+
+#[test]
+fn the_listen_address_moves_without_a_gap_also_from_one_address_to_all_and_back() {
+    // Longer heartbeats than the test: the session is heard at its end.
+    let lab = Plan::new(&["a", "b", "c", "w"]).loopback();
+    let friends = (Own, "heartbeat_interval 60\nremote @b\nfriends @w");
+    let port = free_port();
+    let here = SocketAddrV4::new(lab.ip("a"), port);
+    let elsewhere = SocketAddrV4::new(lab.ip("c"), PORT);
+    let all = SocketAddrV4::new(Ipv4Addr::UNSPECIFIED, port);
+    lab.write_config(&file(&lab, &[friends, (Node, &format!("listen {here}"))]));
+    lab.start("a");
+    lab.role("a", "secondary");
+    let title = "hastmon: res (secondary)";
+    let worker = wait_some("it has a worker", || lab.worker("a", title));
+    let from = lab.ip("w");
+    let mut session = Session::open(lab.ip("b"), here, "res", 0, None).unwrap();
+    // The third: it may have moved to the first while the second was asked.
+    let works = || [here, elsewhere, here].into_iter().any(|address| answers(from, address));
+    let times = while_it_works(works, || {
+        for listen in [all, here, elsewhere, all, elsewhere, here].into_iter().cycle().take(24) {
+            lab.write_config(&file(&lab, &[friends, (Node, &format!("listen {listen}"))]));
+            reloaded(&lab, "a");
+            let reached = if listen == elsewhere { elsewhere } else { here };
+            assert!(answers(from, reached), "{listen}");
+        }
+    });
+    assert!(times > 24, "asked only {times} times");
+    assert!(session.heartbeat(peer::RUN).is_some(), "a connection that is open stays");
+    assert!(!answers(from, elsewhere), "what it has left is closed");
+    assert_eq!(lab.worker("a", title), Some(worker));
+    // Another notation of the same address.
+    let before = sockets(lab.pid("a"));
+    lab.write_config(&file(&lab, &[friends, (Node, &format!("listen tcp4://{here}"))]));
+    reloaded(&lab, "a");
+    assert!(answers(from, here));
+    wait_for("the socket is the same", || sockets(lab.pid("a")) == before);
+}
+
+#[test]
+fn the_control_socket_moves_without_a_gap() {
+    let lab = Plan::new(&["a"]).loopback();
+    let [old, new] = ["old", "new"].map(|name| lab.node_dir("a").join(name));
+    let text = |path: &Path| file(&lab, &[(Node, &format!("control {}", path.display()))]);
+    lab.write_config(&text(&old));
+    lab.start("a");
+    let works = || [&old, &new, &old].into_iter().any(|path| control_answers(path));
+    let (mut here, mut there) = (&old, &new);
+    while_it_works(works, || {
+        for _ in 0..20 {
+            lab.write_config(&text(there));
+            let output = lab.ctl("a", &["reload", "--control", &here.display().to_string()]);
+            assert_eq!(output.code, 0, "{output:?}");
+            assert!(control_answers(there));
+            wait_for("the file of the old one is gone", || !here.exists());
+            (here, there) = (there, here);
+        }
+    });
+    let inode = |path: &Path| std::os::unix::fs::MetadataExt::ino(&fs::symlink_metadata(path).unwrap());
+    let before = inode(here);
+    let other_notation = lab.node_dir("a").join("run/..").join(here.file_name().unwrap());
+    lab.write_config(&text(&other_notation));
+    reloaded(&lab, "a");
+    assert_eq!(inode(here), before, "it is the same place");
+    fs::remove_file(here).unwrap();
+    lab.signal("a", Signal::HUP);
+    wait_for("a socket whose file was removed is put back", || control_answers(here));
+    assert_eq!(lab.stop("a"), 0);
+    assert!(!old.exists() && !new.exists());
+}
+
+#[test]
+fn connections_leave_from_the_address_that_the_daemon_listens_on_now() {
+    let lab = Plan::new(&["a", "b", "c"]).loopback();
+    let remote = (Own, "remote @b");
+    let b = TcpListener::bind(lab.listens("b")).unwrap();
+    lab.write_config(&file(&lab, &[remote]));
+    lab.start("a");
+    lab.role("a", "watchdog");
+    let title = "hastmon: res (watchdog)";
+    let worker = wait_some("it has a worker", || lab.worker("a", title));
+    let comes_from = |ip: Ipv4Addr| {
+        wait_for(&format!("a poll from {ip}"), || *b.accept().unwrap().1.ip().to_string() == ip.to_string());
+    };
+    comes_from(lab.ip("a"));
+    for (listen, ip) in [
+        (SocketAddrV4::new(lab.ip("c"), PORT).to_string(), lab.ip("c")),
+        (format!("tcp4://localhost:{}", free_port()), Ipv4Addr::LOCALHOST),
+        (lab.listens("a").to_string(), lab.ip("a")),
+    ] {
+        lab.write_config(&file(&lab, &[remote, (Node, &format!("listen {listen}"))]));
+        reloaded(&lab, "a");
+        comes_from(ip);
+    }
+    assert_eq!(lab.worker("a", title), Some(worker));
+}
+
+#[test]
+fn a_name_that_is_new_is_looked_up_at_once() {
+    let lab = Plan::new(&["a"]).loopback();
+    lab.write_config(&file(&lab, &[]));
+    lab.start("a");
+    assert!(!answers(Ipv4Addr::LOCALHOST, lab.listens("a")));
+    lab.write_config(&file(&lab, &[(Top, "friends localhost no-such-host.invalid")]));
+    reloaded(&lab, "a");
+    // A third of the time after which names are looked up again.
+    wait_some_within(Duration::from_secs(10), "who has that name is answered", || {
+        answers(Ipv4Addr::LOCALHOST, lab.listens("a")).then_some(())
+    });
+    let told = || lab.log_text("a").matches("no-such-host.invalid").count();
+    wait_for("what is no name is told", || told() == 1);
+    lab.write_config(&file(&lab, &[]));
+    reloaded(&lab, "a");
+    assert!(!answers(Ipv4Addr::LOCALHOST, lab.listens("a")));
+    lab.write_config(&file(&lab, &[(Top, "friends no-such-host.invalid")]));
+    reloaded(&lab, "a");
+    wait_for("a name that comes back is told again", || told() == 2);
+}
