@@ -177,7 +177,7 @@ impl Part for Address {
         system::check_permission()?;
         let links = self.links()?;
         self.refuse_own(&links)?;
-        self.choose(&links).map(drop)
+        self.choose(&links)?.trouble().map_or(Ok(()), Err)
     }
 
     /// An announcement that is lost here is repeated by `status`. Whether another host has the address is not asked: that would delay the clients.

@@ -210,6 +210,7 @@ fn without_a_link_it_neither_runs_nor_starts() {
     assert!(unclear(lan.inside("a", || part.status())).contains("eth0 has no link"));
     lan.inside("a", || part.stop(WITHIN)).unwrap();
     assert!(lan.inside("a", || part.start()).unwrap_err().contains("eth0 has no link"));
+    assert!(lan.inside("a", || part.check()).unwrap_err().contains("eth0 has no link"));
     assert_eq!(lan.inside("a", || part.status()), State::Stopped);
     lan.ip("a", "link set eth0 down");
     assert!(lan.inside("a", || part.start()).unwrap_err().contains("eth0 is switched off: ip link set eth0 up"));

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use hastmon_core::config::{Config, Part, Program, Resource};
 use hastmon_core::daemon::{Daemon, Input};
+use hastmon_core::event::{Event, GiveUp, RoleReason};
 use hastmon_core::supervisor::Supervisor;
 use hastmon_core::types::Role;
 use rustix::process::{Pid, Signal, kill_process_group};
@@ -64,8 +65,13 @@ fn subject(settings: &Resource, node: &str, role: Role) -> Option<Subject> {
     })
 }
 
+/// Whether a part may be the reason. It is looked at now: one that is found at fault is seen when it is mended, and the node holds off no longer.
+pub(super) const fn may_be_of_parts(event: &Event) -> bool {
+    matches!(event, Event::RoleChanged { reason: RoleReason::GaveUp(GiveUp::StartsFailed(_)), .. })
+}
+
 /// Looks, as long as this process lives: at all until their parts can work, and then now and then at what stands by. `changed`: another configuration is
-/// in force.
+/// in force, or starts have failed.
 pub(super) async fn watch(news: mpsc::Sender<News>, starter: Rc<Starter>, changed: Rc<Notify>) {
     // Those that can work, with what they are made of.
     let mut seen: BTreeMap<String, Program> = BTreeMap::new();

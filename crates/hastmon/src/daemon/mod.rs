@@ -113,7 +113,7 @@ struct Shell {
     files: Files,
     trunks: Trunks,
     votes: Votes,
-    /// Tells who looks at the parts of the resources that there may be new ones.
+    /// Tells who looks at the parts of the resources that there may be new ones, or a new fault.
     parts_changed: Rc<Notify>,
     events: Events,
     resolver: Resolver,
@@ -320,6 +320,14 @@ impl Shell {
         self.names_due = clock::now() + LOOK_EVERY;
     }
 
+    /// An event of the core.
+    fn tell(&mut self, daemon: &Daemon, resource: Option<&str>, event: Event) {
+        if looks::may_be_of_parts(&event) {
+            self.parts_changed.notify_one();
+        }
+        self.events.tell(daemon, resource, event);
+    }
+
     /// Tells the core what came of an action, in the next turn.
     fn tell_self(&self, input: Input) {
         let news = self.news.clone();
@@ -374,7 +382,7 @@ impl Shell {
                     self.votes.write(id, record.resource, What::Pause(text));
                 }
                 Action::RecordNames(text) => self.votes.write(0, String::new(), What::Names(text)),
-                Action::Event(resource, event) => self.events.tell(daemon, resource.as_deref(), event),
+                Action::Event(resource, event) => self.tell(daemon, resource.as_deref(), event),
                 Action::Exit | Action::Leave => return true,
             }
         }
