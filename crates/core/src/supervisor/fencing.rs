@@ -40,6 +40,14 @@ impl Supervisor {
         u32::try_from(better.count()).unwrap_or(u32::MAX)
     }
 
+    /// Which of two nodes holds the lease, as the other one counts it, too. A host that is back after it was turned off finds its own vote on disk.
+    fn holder_of_two(&self, now: Instant) -> Option<&str> {
+        match self.peers.outdated_own_vote(now) {
+            Some(_) => self.settings.nodes.iter().map(String::as_str).find(|node| *node != self.peers.me()),
+            None => self.peers.bound(now).map(|bound| bound.holder),
+        }
+    }
+
     /// Whoever is missed is looked for, and fenced when it is time.
     pub(crate) fn mind_fence(&mut self, cx: &mut Context<'_>) {
         if self.is_legacy() {
@@ -51,7 +59,7 @@ impl Supervisor {
         let testimony = self.report.as_ref().and_then(|report| report.lease.as_ref()).map(|lease| &lease.others);
         let testimony = testimony.filter(|_| self.peers.fence.is_told(cx.now, &self.settings));
         let settings = &self.settings;
-        let holder = if is_holder { Some(self.peers.me()) } else { self.peers.bound(cx.now).map(|bound| bound.holder) };
+        let holder = if is_holder { Some(self.peers.me()) } else { self.holder_of_two(cx.now) };
         // Both hosts must count the same resources, or each would let the other go first.
         cx.common.rivals.note(&settings.name, holder.filter(|_| is_fenced_pair(settings) && !self.leaving));
         let Some((me, voters, fence)) = self.peers.fence_of_voters() else { return };

@@ -164,8 +164,8 @@ impl Supervisor {
         }
     }
 
-    /// A secondary whose resource does not run has no use for the vote that this node keeps for itself since it was primary. If it wants the lease, it
-    /// needs that vote anew.
+    /// A secondary whose resource does not run has no use for the vote that this node keeps for itself since it was primary, nor for one that
+    /// a later lease has outdated. If it wants the lease, it needs that vote anew.
     pub(super) fn give_back_kept(&mut self, cx: &mut Context<'_>) {
         let is_idle = self.report.as_ref().is_some_and(|report| {
             let uses = report.lease.as_ref().is_none_or(|lease| lease.epoch.is_some() || lease.is_asking);
@@ -175,7 +175,8 @@ impl Supervisor {
         if self.is_paused() || !is_idle || !is_settled {
             return;
         }
-        if let Some(epoch) = self.peers.kept_for_me(cx.now, terms(&self.settings).hold()) {
+        let kept = self.peers.kept_for_me(cx.now, terms(&self.settings).hold());
+        if let Some(epoch) = kept.or_else(|| self.peers.outdated_own_vote(cx.now)) {
             self.on_release_here(cx, &Release::of_all(self.peers.me(), epoch));
         }
     }

@@ -193,6 +193,12 @@ impl Peers {
         !bound.holds && self.before.as_ref().is_some_and(is_it)
     }
 
+    /// The epoch of the vote that this node had for itself before its start, when another node has renewed a later lease since.
+    pub(crate) fn outdated_own_vote(&self, now: Instant) -> Option<u64> {
+        let bound = self.bound(now).filter(|bound| bound.holder == self.me && self.is_from_before(bound))?;
+        (self.voter.as_ref()?.highest() > bound.epoch).then_some(bound.epoch)
+    }
+
     /// Whether the resource is paused, from now on.
     pub(crate) fn set_pause(&mut self, now: Instant, settings: &Resource, pause: Flag) {
         if self.pause.is_paused() && !pause.is_paused() {
