@@ -66,7 +66,9 @@ impl Supervisor {
         // One that is told to end renews it until the resource is stopped.
         if let Some(lease) = report.lease.as_ref().filter(|_| self.role == Role::Primary || self.latest.acts_as_primary)
         {
-            self.lease_until = lease.runs_until.or(self.lease_until.filter(|until| *until != FOR_EVER));
+            // What is forced has no end at which its worker would have to speak.
+            let before = self.lease_until.filter(|until| *until != FOR_EVER && !lease.is_forced);
+            self.lease_until = lease.runs_until.or(before);
         }
         if report.state == State::Stopped && !self.latest.acts_as_primary {
             // A worker that dies gives nothing back. The next primary here would take that lease for its own, and give up because it is over.
