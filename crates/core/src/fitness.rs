@@ -7,8 +7,12 @@ use serde::{Deserialize, Serialize};
 /// Letters of what another node says of itself that are read: it goes into logs and on terminals.
 pub(crate) const MAX_TOLD: usize = 300;
 
-/// A standby whose script says so takes nothing over by itself. The reason may have another number each time, and is told there alone.
+/// A standby whose script says so takes nothing over by itself. The reason may have another number each time, and is told there alone. Other nodes know it by
+/// these words.
 pub(crate) const NOT_READY: &str = "its script says that it is not ready";
+
+/// Why a node whose daemon ends gives no vote. Other nodes, of any version, know it by these words.
+pub(crate) const LEAVING: &str = "it is being stopped";
 
 /// What keeps a node from its part, in its own words. They stay the same as long as the reason does.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -33,8 +37,31 @@ impl Unfit {
         Self { vote, takeover, script, parts, trouble }
     }
 
+    /// Its daemon ends.
+    pub(crate) fn is_leaving(&self) -> bool {
+        self.vote.as_deref() == Some(LEAVING)
+    }
+
+    /// Its script says that it is not ready.
+    pub(crate) fn is_not_ready(&self) -> bool {
+        self.takeover.as_deref().is_some_and(|why| why.starts_with(NOT_READY))
+    }
+
     /// Its fields.
     pub const fn as_array(&self) -> [&Option<String>; 5] {
         [&self.vote, &self.takeover, &self.script, &self.parts, &self.trouble]
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_words_that_other_versions_act_on_stay_as_they_are() {
+        let unfit =
+            Unfit::told([Some("it is being stopped"), Some("its script says that it is not ready"), None, None, None]);
+        assert!(unfit.is_leaving() && unfit.is_not_ready());
+        assert!(!Unfit::default().is_leaving() && !Unfit::default().is_not_ready());
     }
 }

@@ -29,6 +29,7 @@ pub(crate) mod assignment;
 pub(crate) mod base;
 mod calls;
 mod ending;
+mod handover;
 pub(crate) mod ids;
 pub(crate) mod input;
 mod members;
@@ -49,6 +50,7 @@ pub use action::Action;
 pub use assignment::{Assignment, LeasePart};
 pub(crate) use base::Base;
 use base::{EndMode, Ending};
+use handover::Handover;
 pub use ids::LinkId;
 pub use input::{Input, LinkEvent};
 use members::Members;
@@ -71,8 +73,7 @@ pub struct Worker {
     rest: Rest,
     /// Connections that were lost while it rests, when, and why.
     unheard: Vec<(Instant, LinkId, String)>,
-    /// The node that is to get the resource, and since when it is asked whether it is there.
-    hands_over: Option<(String, Instant)>,
+    handover: Option<Handover>,
     /// The main daemon is gone, and this primary waits for the next one.
     waits: Option<Waits>,
 }
@@ -190,7 +191,7 @@ impl Worker {
             members
         });
         let rest = Rest::No { calm_since: now, offered: None };
-        Box::new(Self { base, duty, members, rest, unheard: Vec::new(), hands_over: None, waits: None })
+        Box::new(Self { base, duty, members, rest, unheard: Vec::new(), handover: None, waits: None })
     }
 
     /// Something happened: what shall be done?

@@ -1,6 +1,6 @@
 //! The end of a worker: what runs is stopped or left, then the lease is released and the script told.
 
-use alloc::string::{String, ToString};
+use alloc::string::ToString;
 
 use super::{Action, Duty, EndMode, Ending, Farewell, Worker};
 use crate::event::{Event, GiveUp};
@@ -9,10 +9,6 @@ use crate::lease::rules::{Rule, is_off};
 use crate::time::{Duration, Instant};
 use crate::types::State;
 use crate::worker::members::Members;
-use crate::worker::to_daemon::ToDaemon;
-
-/// A node that is asked whether it is there has so long to answer, or a heartbeat where that is longer: a busy machine takes its time.
-const LEAST_ANSWER_TIME: Duration = Duration::from_secs(1);
 
 impl Worker {
     /// Decides, before this worker ends, whether what runs goes on without it: only what a majority keeps its votes for, because nobody else
@@ -67,54 +63,6 @@ impl Worker {
         false
     }
 
-    /// The operator wants the resource elsewhere.
-    pub(super) fn hand_over(&mut self, now: Instant, to: Option<String>) {
-        let Some(members) = &self.members else { return };
-        let Some(to) = to.or_else(|| members.best_successor()) else {
-            return self.base.tell(ToDaemon::HandOverRefused("no secondary is connected".to_string()));
-        };
-        let why_not = if self.base.ending.is_some() {
-            Some("the change of another role is under way".to_string())
-        } else if !members.holds(now) {
-            Some("this node does not hold the lease".to_string())
-        } else {
-            members.why_not_ready(&to)
-        };
-        match (why_not, &mut self.members) {
-            (None, Some(members)) => {
-                members.beat_all(now, &mut self.base);
-                self.hands_over = Some((to, now));
-            }
-            (why, _) => self.base.tell(ToDaemon::HandOverRefused(why.unwrap_or_default())),
-        }
-    }
-
-    /// Until when the node has to answer that is to get the resource.
-    pub(super) fn hands_over_until(&self) -> Option<Instant> {
-        self.hands_over.as_ref().map(|(_, since)| *since + self.base.heartbeat().max(LEAST_ANSWER_TIME))
-    }
-
-    /// Nothing is stopped for a node that may be off: what it has said before is some heartbeats old.
-    pub(super) fn mind_hand_over(&mut self, now: Instant) {
-        let (Some((to, _)), Some(members)) = (&self.hands_over, &self.members) else { return };
-        let is_late = self.hands_over_until().is_some_and(|until| now >= until);
-        let why_not = match members.has_answered(to) {
-            _ if self.base.ending.is_some() => Some("the change of another role is under way".to_string()),
-            true => members.why_not_ready(to),
-            false if is_late => Some(alloc::format!("{to} does not answer: nothing was stopped for it")),
-            false => return,
-        };
-        let Some((to, _)) = self.hands_over.take() else { return };
-        match why_not {
-            Some(why) => self.base.tell(ToDaemon::HandOverRefused(why)),
-            None => {
-                let reason = alloc::format!("handing over to {to}");
-                self.base.successor = Some(to.clone());
-                self.end(now, Farewell::HandedOver(to), reason, EndMode::Hurried);
-            }
-        }
-    }
-
     pub(super) fn give_up(&mut self, now: Instant, why: GiveUp) {
         self.base.event(Event::GivingUp(why.clone()));
         let reason = why.to_string();
@@ -133,7 +81,10 @@ impl Worker {
             Duty::Primary(_) => begins,
             // What a secondary has to stop its successor would find, too, if there is one.
             Duty::Secondary(_) => {
-                (begins || is_more_urgent) && mode >= EndMode::Leaving && self.base.state != State::Stopped
+                // What a pause has just left here is not left to it: a daemon that dies now starts none.
+                let is_left_by_pause = self.base.state == State::Run && !self.base.is_paused();
+                let is_last = mode >= EndMode::Leaving && self.base.state != State::Stopped;
+                (begins || is_more_urgent) && (is_last || is_left_by_pause)
             }
             Duty::Watchdog { .. } | Duty::Polls(_) | Duty::Init => false,
         };

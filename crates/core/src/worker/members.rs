@@ -260,9 +260,14 @@ impl Members {
             self.next_beat = self.next_beat.min(now + base.heartbeat() / candidate::HASTE_PARTS);
         }
         if self.waits_for_a_stop(now, base) {
-            self.next_beat = self.next_beat.min(now + base.heartbeat() / STEP_PARTS);
+            self.beat_soon(now, base);
         }
         self.seek_votes(now, base);
+    }
+
+    /// Something is waited for that the answer to a beat tells.
+    pub(crate) fn beat_soon(&mut self, now: Instant, base: &Base) {
+        self.next_beat = self.next_beat.min(now + base.heartbeat() / STEP_PARTS);
     }
 
     /// Whoever waits for a new state, a watchdog or an operator, need not wait for the heartbeat.

@@ -216,6 +216,15 @@ fn a_secondary_leaves_alone_what_it_finds_running_while_it_is_paused() {
 }
 
 #[test]
+fn a_secondary_that_takes_over_right_after_a_pause_leaves_nothing_running_between_two_workers() {
+    let mut bench = found_running(Role::Secondary, part(pause(1)));
+    bench.order(Order::Pause(resume(2)));
+    bench.order(Order::End { reason: String::new(), hurry: true, successor: Some("a".into()) });
+    bench.wait(s(1));
+    assert_eq!((bench.calls(Hook::Stop), bench.state()), (1, State::Stopped));
+}
+
+#[test]
 fn a_stop_that_has_failed_is_tried_again_whether_it_is_paused_or_not() {
     let mut bench = found_running(Role::Secondary, LeasePart { must_stop: true, ..part(pause(1)) });
     bench.wait(s(2));

@@ -114,7 +114,7 @@ impl Worker {
     /// What this worker does at each heartbeat as long as nothing changes; `None`: something is under way.
     pub(super) fn duties(&self, now: Instant) -> Option<Duties> {
         let is_calm = self.base.ending.is_none() && !self.base.is_paused() && !self.base.must_stop;
-        let is_calm = is_calm && self.waits.is_none() && self.hands_over.is_none();
+        let is_calm = is_calm && self.waits.is_none() && self.handover.is_none();
         if !is_calm || !self.base.guardian.hooks().is_clear() || !self.base.finished.is_empty() {
             return None;
         }

@@ -34,18 +34,6 @@ fn drill(lab: &Lab, node: &str, arguments: &[&str]) -> Output {
     run(Command::new(hastmonctl()).args(["drill", "--node", node, "-c"]).arg(lab.config()).args(arguments))
 }
 
-/// The node where it runs is heard from at every heartbeat: a drill is refused at first as a switchover is.
-fn drill_when_ready(lab: &Lab, node: &str, arguments: &[&str]) -> Output {
-    let mut last = None;
-    wait_for("the drill is not refused", || {
-        let output = drill(lab, node, arguments);
-        let is_early = ["does not know yet", "is not connected"].iter().any(|words| output.stderr.contains(words));
-        last = Some(output);
-        !is_early
-    });
-    last.unwrap()
-}
-
 fn json(output: &Output) -> Value {
     serde_json::from_str(&output.stdout).unwrap_or_else(|error| panic!("{error}: {output:?}"))
 }
@@ -54,7 +42,7 @@ fn json(output: &Output) -> Value {
 fn three_rounds_there_and_back_leave_it_where_it_was() {
     let lab = running(plan().loopback());
     let start = now_ns();
-    let output = drill_when_ready(&lab, "a", &["-y", "-n", "3", "res"]);
+    let output = drill(&lab, "a", &["-y", "-n", "3", "res"]);
     assert_eq!(output.code, 0, "{output:?}");
     for part in [
         "round 1, there (to b): ",
@@ -80,7 +68,7 @@ fn three_rounds_there_and_back_leave_it_where_it_was() {
 fn a_node_that_is_worse_or_equal_gets_it_back_as_well() {
     for (a, b) in [(7, 1), (3, 3)] {
         let lab = running(plan().priority("a", a).priority("b", b).loopback());
-        let output = drill_when_ready(&lab, "a", &["--yes", "-n", "2", "--json", "res", "b"]);
+        let output = drill(&lab, "a", &["--yes", "-n", "2", "--json", "res", "b"]);
         assert_eq!(output.code, 0, "{output:?}");
         let value = json(&output);
         assert_eq!((&value["schema"], &value["outcome"]), (&Value::from(1), &Value::from("done")), "{value:#}");
@@ -130,7 +118,7 @@ fn a_start_that_fails_there_ends_the_drill_and_the_resource_is_back() {
     let lab = plan().set("attempts", "2").loopback();
     lab.before("b", "start", "exit 1");
     let lab = running(lab);
-    let output = drill_when_ready(&lab, "a", &["-y", "-n", "3", "res", "b"]);
+    let output = drill(&lab, "a", &["-y", "-n", "3", "res", "b"]);
     assert_eq!(output.code, REFUSED, "{output:?}");
     assert!(output.stdout.contains("round 1, there (to b): FAILED\n"), "{output:?}");
     assert!(output.stdout.contains("0 of 3 rounds. res runs on a, where it was."), "{output:?}");
@@ -143,7 +131,7 @@ fn a_start_that_fails_there_ends_the_drill_and_the_resource_is_back() {
 fn a_start_that_fails_here_leaves_it_there_and_says_what_to_do() {
     let lab = running(plan().set("attempts", "2").loopback());
     lab.before("a", "start", "exit 1");
-    let output = drill_when_ready(&lab, "a", &["-y", "-n", "3", "res"]);
+    let output = drill(&lab, "a", &["-y", "-n", "3", "res"]);
     assert_eq!(output.code, REFUSED, "{output:?}");
     assert!(output.stdout.contains("round 1, back (to a): FAILED\n"), "{output:?}");
     assert!(output.stderr.contains("this node has not started it, b has"), "{output:?}");

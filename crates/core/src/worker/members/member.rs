@@ -180,8 +180,7 @@ impl Member {
 
     /// It is in reach, and is known not to be on its way out.
     pub(super) fn stays(&self) -> bool {
-        let leaves = |heard: &Heard| heard.unfit.vote.as_ref().is_some_and(|why| *why == Refusal::Leaving.to_string());
-        !self.may_leave && self.heard.as_ref().is_some_and(|heard| !leaves(heard))
+        !self.may_leave && self.heard.as_ref().is_some_and(|heard| !heard.unfit.is_leaving())
     }
 
     pub(super) fn witness(&self) -> Option<Witness<'_>> {

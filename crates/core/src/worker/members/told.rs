@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 use super::Members;
 use super::member::{Link, Member, OTHER_NODES};
 use crate::fence::Testimony;
-use crate::fitness::{NOT_READY, Unfit};
+use crate::fitness::Unfit;
 use crate::lease::Refusal;
 use crate::time::{Duration, Instant};
 use crate::types::{Role, State};
@@ -104,17 +104,37 @@ impl Members {
         may_run.max_by_key(|(_, role, state)| (*role, *state) == (Role::Primary, State::Run))
     }
 
+    fn heard_of(&self, node: &str) -> Option<&Heard> {
+        self.list.iter().find(|member| member.node.as_deref() == Some(node))?.heard.as_ref()
+    }
+
+    /// Whether a node has answered over the connection that is in use.
+    pub(crate) fn is_connected(&self, node: &str) -> bool {
+        self.heard_of(node).is_some()
+    }
+
+    /// Whether a node is being called, or has just become secondary and looks whether the resource runs there.
+    pub(crate) fn may_be_ready_soon(&self, node: &str) -> bool {
+        let Some(heard) = self.heard_of(node) else {
+            let may_be_it = |member: &&Member| member.node.as_deref().is_none_or(|named| named == node);
+            let is_called = |member: &Member| !matches!(member.link, Link::Down) && member.unreached.why().is_none();
+            return self.claim.voters().contains(node) && self.list.iter().filter(may_be_it).any(is_called);
+        };
+        heard.role == Role::Secondary
+            && matches!(heard.state, State::Unknown | State::Stopping)
+            && heard.unfit.script.is_none()
+    }
+
     /// Why `node` cannot take over the resource now; `None`: it can.
     pub(crate) fn why_not_ready(&self, node: &str) -> Option<String> {
-        let member = self.list.iter().find(|member| member.node.as_deref() == Some(node));
-        match member.and_then(|member| member.heard.as_ref()) {
+        match self.heard_of(node) {
             None => Some(format!("{node} is not connected")),
             Some(heard) if heard.role != Role::Secondary => Some(format!("{node} is {} and not secondary", heard.role)),
             Some(heard) if heard.counts_others_than(self.claim.voters().digest()) => {
                 Some(format!("{node} would not get the votes: {OTHER_NODES}"))
             }
             Some(Heard { unfit: Unfit { parts: Some(why), .. }, .. }) => Some(format!("{node} cannot run it: {why}")),
-            Some(Heard { unfit: Unfit { takeover: Some(why), .. }, .. }) if why.starts_with(NOT_READY) => {
+            Some(Heard { unfit: unfit @ Unfit { takeover: Some(why), .. }, .. }) if unfit.is_not_ready() => {
                 Some(format!("{node} is not to have it: {why}"))
             }
             Some(heard) if heard.state == State::Unknown && heard.unfit.script.is_none() => {

@@ -5,19 +5,10 @@ use std::time::Duration;
 
 use super::{cluster, epoch, plan, wait_line, wait_says};
 use crate::support::lab::{Lab, Output, hastmonctl};
-use crate::support::time::{now_ns, pause, stays, wait_for, wait_some};
+use crate::support::time::{now_ns, pause, stays, wait_for};
 
 fn switchover(lab: &Lab, node: &str, arguments: &[&str]) -> Output {
     lab.ctl(node, &[&["switchover"], arguments].concat())
-}
-
-/// Calls it until it is not refused because the node that gives the resource up has not heard yet that the other is ready.
-fn switch_when_ready(lab: &Lab, node: &str, to: &str) -> Output {
-    wait_some(&format!("{to} is ready"), || {
-        let output = switchover(lab, node, &["res", to]);
-        let is_early = ["does not know yet", "is not connected"].iter().any(|words| output.stderr.contains(words));
-        (!is_early).then_some(output)
-    })
 }
 
 #[track_caller]
@@ -44,7 +35,7 @@ fn a_switchover_moves_the_resource_and_tells_each_step() {
     let lab = cluster();
     let before = epoch(&lab, "a");
     let start = now_ns();
-    let output = switch_when_ready(&lab, "a", "b");
+    let output = switchover(&lab, "a", &["res", "b"]);
     assert_eq!(output.code, 0, "{output:?}");
     for step in ["stopped here", "lease given back for b", "b holds the lease", "runs on b"] {
         assert!(output.stdout.contains(step), "{step}: {output:?}");
@@ -88,7 +79,7 @@ fn when_the_start_on_the_other_node_fails_the_resource_comes_back() {
     let lab = plan(&["a", "b", "w"]).set("attempts", "2").loopback();
     lab.before("b", "start", "exit 1");
     lab.run_standard();
-    let output = switch_when_ready(&lab, "a", "b");
+    let output = switchover(&lab, "a", &["res", "b"]);
     assert_eq!(output.code, 1, "{output:?}");
     let text = output.stdout + &output.stderr;
     assert!(text.contains("b could not start it") && text.contains("runs here again"), "{text}");

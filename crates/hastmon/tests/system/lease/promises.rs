@@ -78,16 +78,7 @@ fn a_stop_that_fails_here_is_not_blamed_on_the_other_node() {
     lab.run_standard();
     lab.wait_status("b", "secondary", "stopped");
     lab.before("a", "stop", "echo target is busy; exit 1");
-    let mut output = lab.ctl("a", &["switchover", "res", "b"]);
-    wait_for("b is ready", || {
-        let is_early = output.stderr.contains("on b\n")
-            || output.stderr.contains("b is not")
-            || output.stderr.contains("try again in a moment");
-        if is_early {
-            output = lab.ctl("a", &["switchover", "res", "b"]);
-        }
-        !is_early
-    });
+    let output = lab.ctl("a", &["switchover", "res", "b"]);
     let said = output.stderr.contains("stop has failed on a (stop: exit code 1: target is busy)");
     assert!(output.code == 1 && said && !output.stderr.contains("could not start"), "{output:?}");
     wait_for("explain ends with what the script said", || {

@@ -48,6 +48,46 @@ fn nothing_is_stopped_for_a_node_that_does_not_answer() {
     assert_eq!((cluster.bench.farewell.take(), cluster.bench.state()), (None, State::Run));
 }
 
+/// A primary that is told to hand over to `b`, which has just become secondary.
+fn too_early() -> Cluster {
+    let mut cluster = holder();
+    cluster.peer("b").state = State::Unknown;
+    cluster.wait(s(1));
+    cluster.take();
+    cluster.order(Order::HandOver(Some("b".to_string())));
+    cluster.wait(s(2));
+    assert_eq!((cluster.bench.farewell.take(), refusals(&cluster)), (None, Vec::new()));
+    cluster
+}
+
+fn refusals(cluster: &Cluster) -> Vec<String> {
+    let why = |(_, action): &(_, Action)| match action {
+        Action::Tell(ToDaemon::HandOverRefused(why)) => Some(why.clone()),
+        _ => None,
+    };
+    cluster.log.iter().filter_map(why).collect()
+}
+
+#[test]
+fn a_node_that_still_looks_at_the_resource_gets_it_as_soon_as_it_knows() {
+    let mut cluster = too_early();
+    cluster.peer("b").state = State::Stopped;
+    cluster.wait(ms(100));
+    assert_eq!(cluster.bench.farewell, Some(Farewell::HandedOver("b".to_string())));
+}
+
+#[test]
+fn a_node_that_still_looks_is_waited_for_as_long_as_status_may_take_and_it_answers() {
+    let mut cluster = too_early();
+    cluster.wait(ms(3_100));
+    assert_eq!(refusals(&cluster), ["b does not know yet whether the resource runs there: try again in a moment"]);
+    let mut cluster = too_early();
+    cluster.peer("b").is_mute = true;
+    cluster.wait(ms(1_100));
+    assert_eq!(refusals(&cluster), ["b does not answer: nothing was stopped for it"]);
+    assert_eq!((cluster.bench.farewell.take(), cluster.bench.state()), (None, State::Run));
+}
+
 #[test]
 fn a_node_that_is_not_ready_gets_nothing() {
     let refusal = |prepare: fn(&mut Cluster), to: Option<&str>| {
@@ -57,11 +97,7 @@ fn a_node_that_is_not_ready_gets_nothing() {
         cluster.take();
         cluster.order(Order::HandOver(to.map(String::from)));
         assert_eq!(cluster.bench.farewell, None);
-        let why = cluster.log.iter().find_map(|(_, action)| match action {
-            Action::Tell(ToDaemon::HandOverRefused(why)) => Some(why.clone()),
-            _ => None,
-        });
-        why.unwrap()
+        refusals(&cluster).remove(0)
     };
     assert_eq!(refusal(|cluster| cluster.peer("b").state = State::Failed, Some("b")), "the resource is failed on b");
     assert_eq!(

@@ -1,0 +1,81 @@
+//! A primary is to hand the resource over. Decides whether it ends for that: only for a node that has just said that it is ready.
+
+use alloc::format;
+use alloc::string::{String, ToString};
+
+use super::{EndMode, Farewell, ToDaemon, Worker};
+use crate::time::{Duration, Instant};
+
+/// A node that is asked whether it is there has so long to answer, or a heartbeat where that is longer: a busy machine takes its time.
+const LEAST_ANSWER_TIME: Duration = Duration::from_secs(1);
+const IS_ENDING: &str = "the change of another role is under way";
+
+/// The node that is to get the resource is being asked.
+#[derive(Debug)]
+pub(super) struct Handover {
+    to: String,
+    /// It has to answer by then.
+    answers_by: Instant,
+    /// One that has just got its role has to know by then whether the resource runs there.
+    knows_by: Instant,
+}
+
+impl Worker {
+    /// The operator wants the resource elsewhere.
+    pub(super) fn hand_over(&mut self, now: Instant, to: Option<String>) {
+        let answers_by = self.answers_by(now);
+        let Some(members) = &mut self.members else { return };
+        let Some(to) = to.or_else(|| members.best_successor()) else {
+            return self.base.tell(ToDaemon::HandOverRefused("no secondary is connected".to_string()));
+        };
+        let why_not = if self.base.ending.is_some() {
+            Some(IS_ENDING.to_string())
+        } else if !members.holds(now) {
+            Some("this node does not hold the lease".to_string())
+        } else {
+            members.why_not_ready(&to).filter(|_| !members.may_be_ready_soon(&to))
+        };
+        if let Some(why) = why_not {
+            return self.base.tell(ToDaemon::HandOverRefused(why));
+        }
+        members.beat_all(now, &mut self.base);
+        self.handover = Some(Handover { to, answers_by, knows_by: now + self.base.resource.status_timeout });
+    }
+
+    fn answers_by(&self, asked: Instant) -> Instant {
+        asked + self.base.heartbeat().max(LEAST_ANSWER_TIME)
+    }
+
+    /// Until when the node has to answer that is to get the resource.
+    pub(super) fn hands_over_until(&self) -> Option<Instant> {
+        self.handover.as_ref().map(|handover| handover.answers_by)
+    }
+
+    /// Nothing is stopped for a node that may be off: what it has said before is some heartbeats old.
+    pub(super) fn mind_hand_over(&mut self, now: Instant) {
+        let answers_by = self.answers_by(now);
+        let (Some(handover), Some(members)) = (&mut self.handover, &mut self.members) else { return };
+        let to = &handover.to;
+        let why_not = match members.has_answered(to) {
+            _ if self.base.ending.is_some() => Some(IS_ENDING.to_string()),
+            // A way back right after a switchover meets this: the operator need not type it again.
+            true if members.may_be_ready_soon(to) && now < handover.knows_by => {
+                handover.answers_by = answers_by;
+                return members.beat_soon(now, &self.base);
+            }
+            true => members.why_not_ready(to),
+            false if now < handover.answers_by => return,
+            false if members.is_connected(to) => Some(format!("{to} does not answer: nothing was stopped for it")),
+            false => members.why_not_ready(to),
+        };
+        let Some(Handover { to, .. }) = self.handover.take() else { return };
+        match why_not {
+            Some(why) => self.base.tell(ToDaemon::HandOverRefused(why)),
+            None => {
+                let reason = format!("handing over to {to}");
+                self.base.successor = Some(to.clone());
+                self.end(now, Farewell::HandedOver(to), reason, EndMode::Hurried);
+            }
+        }
+    }
+}
