@@ -29,6 +29,33 @@ pub struct Waiting {
     pub budget: Duration,
     /// What runs the resource, in the words of the configuration. Later versions compare it with theirs, so the words stay as they are.
     pub program: String,
+    /// Whose votes carry its lease.
+    pub counts: Counted,
+}
+
+/// Whose votes a primary counts: the next one goes on with the same, whatever its file says by now. Nothing is known of one of an earlier version.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Counted {
+    /// The voters.
+    pub voters: Vec<String>,
+    /// Of two nodes the other one, where its vote need not be asked for.
+    pub unasked: Option<Unasked>,
+}
+
+/// Why a primary has the vote of the only other node without asking.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Unasked {
+    /// That node was turned off, or has ended in order, and was not heard since.
+    Off(String),
+    /// It keeps its vote for this node until this one is off.
+    Keeps(String),
+}
+
+impl Unasked {
+    pub(crate) fn node(&self) -> &str {
+        let (Self::Off(node) | Self::Keeps(node)) = self;
+        node
+    }
 }
 
 /// The lease that a primary leaves to the next worker, which renews it: no new votes are needed, and no disk. It is left at the very end, by a worker
@@ -83,10 +110,13 @@ impl Assignment {
     #[must_use]
     pub fn succeed(&mut self, waiting: &Waiting) -> Succession {
         let is_same = waiting.runs(&self.resource.exec);
-        let Some(part) = self.lease.as_mut().filter(|part| self.role == Role::Primary && is_same && !part.must_stop)
-        else {
+        let Some(part) = self.lease.as_mut().filter(|_| self.role == Role::Primary) else {
             return Succession::IsStopped;
         };
+        part.off = waiting.counts.unasked.as_ref().map(|other| other.node().to_string()).or(part.off.take());
+        if !is_same || part.must_stop {
+            return Succession::IsStopped;
+        }
         // Newer than what the daemon has seen, and than what was recorded of a pause.
         part.keep_until = waiting.lease();
         part.promised = Some(waiting.budget);

@@ -19,6 +19,7 @@ use crate::worker::report::Report;
 pub(crate) mod context;
 mod ends;
 mod fencing;
+mod inherited;
 mod latest;
 mod liveness;
 mod missed;
@@ -262,6 +263,7 @@ impl Supervisor {
         }
         self.mind_liveness(cx);
         self.mind_peers(cx);
+        self.mind_voters_of_before(cx);
         self.mind_watch(cx);
         self.mind_pause(cx);
         self.mind_silence(cx);

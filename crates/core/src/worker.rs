@@ -157,6 +157,7 @@ impl Worker {
             watch: Watch::default(),
             ending: None,
             successor: None,
+            comes_again: false,
             node,
             flag: lease.as_ref().map(|part| Flag::new(now, part.pause.clone())).unwrap_or_default(),
             leaves_running: false,

@@ -1,7 +1,7 @@
 //! The file in which a primary that waits for the next daemon, and the worker of that daemon, find each other. It lies beside the lock that the first
 //! one holds and the other one wants. Both may be of different versions, so it is text, and its form does not change.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::{self, Read as _};
@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use hastmon_core::lease::{FOR_EVER, Grant, Terms};
-use hastmon_core::succession::{Bequest, Succession, Waiting};
+use hastmon_core::succession::{Bequest, Counted, Succession, Waiting};
 use hastmon_core::time::Instant;
 use rustix::fs::OFlags;
 
@@ -18,6 +18,8 @@ use crate::file_name::beside;
 use crate::os::clock;
 use crate::os::file::open_own;
 use crate::os::pidfile::Pidfile;
+
+mod counted;
 
 /// The first line: this, until when the lease runs by the clock of this host, and how long the end may take then, both in nanoseconds.
 const WAITS: &str = "hastmon waits 1";
@@ -48,8 +50,10 @@ const ASK_EVERY: Duration = Duration::from_millis(5);
 #[derive(Debug)]
 pub(crate) struct Meeting {
     file: File,
-    path: PathBuf,
+    lock: PathBuf,
     heard: Cell<Option<u64>>,
+    /// What was written of the votes.
+    counts: RefCell<Option<Counted>>,
 }
 
 fn path_beside(lock: &Path) -> PathBuf {
@@ -62,11 +66,10 @@ impl Meeting {
     /// # Errors
     /// The system refuses: nobody would find this worker.
     pub(crate) fn open(lock: &Path, waiting: &Waiting) -> io::Result<Self> {
-        let path = path_beside(lock);
-        let file = open_own(&path, OFlags::RDWR | OFlags::CREATE | OFlags::TRUNC)?;
+        let file = open_own(&path_beside(lock), OFlags::RDWR | OFlags::CREATE | OFlags::TRUNC)?;
         file.write_all_at(waiting.program.as_bytes(), PROGRAM_AT)?;
         write_line(&file, ANSWER_AT, "")?;
-        let meeting = Self { file, path, heard: Cell::default() };
+        let meeting = Self { file, lock: lock.to_path_buf(), heard: Cell::default(), counts: RefCell::default() };
         meeting.renew(waiting)?;
         Ok(meeting)
     }
@@ -76,6 +79,9 @@ impl Meeting {
     /// # Errors
     /// The system refuses.
     pub(crate) fn renew(&self, waiting: &Waiting) -> io::Result<()> {
+        if self.counts.replace(Some(waiting.counts.clone())).as_ref() != Some(&waiting.counts) {
+            counted::write(&self.lock, &waiting.counts);
+        }
         let until = if waiting.is_forced { FORCED.to_string() } else { waiting.until.as_nanos().to_string() };
         write_line(&self.file, 0, &format!("{WAITS} {until} {}", waiting.budget.as_nanos()))
     }
@@ -97,7 +103,8 @@ impl Meeting {
 impl Drop for Meeting {
     fn drop(&mut self) {
         // One that stays does no harm: without a lock that is held it says nothing.
-        let _ = fs::remove_file(&self.path);
+        let _ = fs::remove_file(path_beside(&self.lock));
+        counted::remove(&self.lock);
     }
 }
 
@@ -124,7 +131,13 @@ pub(crate) fn read(lock: &Path) -> Option<Waiting> {
     let budget = Duration::from_nanos(budget.parse().ok()?);
     let is_forced = until == FORCED;
     let until = if is_forced { FOR_EVER } else { Instant::from_nanos(until.parse().ok()?) };
-    Some(Waiting { until, is_forced, budget, program: String::from_utf8(program.to_vec()).ok()? })
+    Some(Waiting {
+        until,
+        is_forced,
+        budget,
+        program: String::from_utf8(program.to_vec()).ok()?,
+        counts: counted::read(lock),
+    })
 }
 
 /// Leaves the lease for the next worker. To be called while the lock is held.
@@ -193,7 +206,13 @@ mod tests {
     fn waiting(until: u64) -> Waiting {
         let program = "address 192.0.2.1/24; unit \"é x\"".to_string();
         let budget = Duration::from_secs(120);
-        Waiting { until: Instant::from_nanos(until), is_forced: until == u64::MAX, budget, program }
+        Waiting {
+            until: Instant::from_nanos(until),
+            is_forced: until == u64::MAX,
+            budget,
+            program,
+            counts: Counted { voters: vec!["a".into(), "b".into()], unasked: None },
+        }
     }
 
     #[test]

@@ -353,3 +353,62 @@ fn two_hosts_that_lose_their_power_together_go_on_when_both_are_back() {
         never_twice(&world);
     }
 }
+
+/// Two hosts of which neither is primary by its file; it runs on `a`.
+fn equal_pair(seed: u64) -> World {
+    running_on(&[Node::new("a", Role::Secondary), Node::new("b", Role::Secondary)], FENCE, seed)
+}
+
+fn restart(world: &mut World, host: HostId) {
+    world.apply(Fault::KillDaemon(host));
+    world.run_for(BEAT / 10);
+    world.apply(Fault::StartDaemon(host));
+}
+
+#[test]
+fn a_host_that_is_back_with_its_own_vote_on_disk_lets_the_new_holder_go_first() {
+    // Whether or not its script can say that nothing runs there.
+    for (seed, status) in (0..SEEDS).flat_map(|seed| [Behaviour::Works, Behaviour::Hangs].map(|status| (seed, status)))
+    {
+        let mut world = equal_pair(seed);
+        world.apply(Fault::PowerLoss(A));
+        world.until(BEAT * 20, "it runs on b", |world| world.runs_on(B));
+        set_fence(&mut world, B, Behaviour::Works, BEAT * 4);
+        let mood = Mood { status, fence_takes: (BEAT * 4, BEAT * 4), ..Mood::good() };
+        world.apply(Fault::SetMood(A, Box::new(mood)));
+        world.apply(Fault::Boot(A));
+        world.run_for(BEAT * 15);
+        cut(&mut world, A, B);
+        world.run_for(BEAT * 100);
+        assert_eq!(fenced(&world), [(B, A), (B, A)], "{status:?}, seed {seed}");
+        assert!(world.runs_on(B) && world.has_run_for(BEAT * 110), "{status:?}, seed {seed}");
+    }
+}
+
+#[test]
+fn of_two_hosts_the_one_that_is_left_goes_on_under_its_next_daemon() {
+    // The other one is turned off, has ended in order, cannot be turned off, and is not missed yet.
+    let ways = [
+        (Fault::PowerLoss(B), Behaviour::Works, 20, 1),
+        (Fault::StopDaemon(B), Behaviour::Works, 20, 0),
+        (Fault::PowerLoss(B), Behaviour::Fails(1), 20, 0),
+        (Fault::PowerLoss(B), Behaviour::Works, 1, 0),
+    ];
+    for ((loss, fence, after, calls), seed) in ways.iter().flat_map(|way| (0..SEEDS).map(move |seed| (way, seed))) {
+        let mut world = equal_pair(seed);
+        set_fence(&mut world, A, *fence, BEAT);
+        world.apply(loss.clone());
+        world.run_for(BEAT * *after);
+        for _ in 0..2 {
+            restart(&mut world, A);
+            world.run_for(BEAT * 100);
+        }
+        assert_eq!(world.kernel.exclusion.changes.len(), 1, "it ran all the time: {loss:?}, {fence:?}, seed {seed}");
+        assert_eq!(fenced(&world).len(), *calls);
+        world.apply(if matches!(loss, Fault::StopDaemon(_)) { Fault::StartDaemon(B) } else { Fault::Boot(B) });
+        world.run_for(BEAT * 20);
+        world.apply(Fault::Switchover(A, Some(B)));
+        world.until(BEAT * 10, "it runs on b", |world| world.runs_on(B));
+        never_twice(&world);
+    }
+}

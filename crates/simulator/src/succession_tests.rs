@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use hastmon_core::config::Config;
 use hastmon_core::types::Role;
 
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, Node};
 use crate::kernel::faults::{Fault, Whom};
 use crate::kernel::ids::HostId;
 use crate::kernel::scripts::Mood;
@@ -140,5 +141,60 @@ fn a_primary_that_is_stopped_and_started_while_the_witness_is_off_gives_its_vote
         world.run_for(BEAT / 10);
         world.apply(Fault::StartDaemon(A));
         world.until(BEAT * 2, "it runs again", |world| world.runs_on(A) || world.runs_on(B));
+    }
+}
+
+/// The nodes in the file of a host change, and its daemon is started anew in the place of a reload.
+fn restart_with(world: &mut World, host: HostId, config: Config) {
+    world.apply(Fault::KillDaemon(host));
+    world.apply(Fault::Voters(host, 1, Box::new(config)));
+    world.at(world.now() + BEAT / 10, Fault::StartDaemon(host));
+}
+
+#[test]
+fn a_restart_with_a_node_less_in_the_file_interrupts_nothing_and_takes_the_change() {
+    let roles = [("a", Role::Primary), ("b", Role::Secondary), ("w", Role::Watchdog), ("x", Role::Watchdog)];
+    let cluster = Cluster::new(&roles.map(|(name, role)| Node::new(name, role))).with_lease();
+    let orders = [([A, B, W], 0), ([A, B, W], 10), ([W, B, A], 10)];
+    for ((hosts, apart), seed) in orders.into_iter().flat_map(|order| (0..SEEDS).map(move |seed| (order, seed))) {
+        let mut world = cluster.build(seed, Detail::Story);
+        world.until(BEAT * 9, "it runs on a", |world| world.runs_on(A));
+        world.run_for(BEAT * 12);
+        for host in hosts {
+            restart_with(&mut world, host, cluster.config_with(host.0, |node| node < 3));
+            world.run_for(BEAT * apart);
+        }
+        world.run_for(BEAT * 30);
+        assert_eq!(world.kernel.exclusion.changes.len(), 1, "it ran all the time: {hosts:?}, {apart}, seed {seed}");
+        for host in hosts {
+            assert_eq!(world.voters_in_force(host).unwrap(), ["a", "b", "w"], "{hosts:?}, {apart}, seed {seed}");
+        }
+    }
+}
+
+#[test]
+fn what_the_next_daemon_starts_by_another_script_stays_on_its_node_however_long_the_stop_takes() {
+    for seed in 0..SEEDS {
+        let mut world = running(seed);
+        world.apply(Fault::KillDaemon(A));
+        world.apply(Fault::Reload(A));
+        world.run_for(BEAT / 10);
+        world.apply(Fault::StartDaemon(A));
+        world.until(BEAT * 20, "it is stopped", |world| !world.runs_on(A));
+        world.until(BEAT * 3, "it runs on a again", |world| world.runs_on(A));
+        assert_eq!(world.kernel.exclusion.changes.len(), 3, "seed {seed}");
+    }
+}
+
+#[test]
+fn what_is_forced_while_its_lease_runs_out_outlives_that() {
+    for seed in 0..SEEDS {
+        let mut world = running(seed);
+        world.isolate(A);
+        [B, W].into_iter().for_each(|host| world.apply(Fault::PowerLoss(host)));
+        world.run_for(BEAT);
+        world.apply(Fault::Force(A));
+        world.run_for(BEAT * 60);
+        assert_eq!(world.kernel.exclusion.changes.len(), 1, "it ran all the time, seed {seed}");
     }
 }

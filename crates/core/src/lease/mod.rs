@@ -37,7 +37,7 @@
 //! of the present set is known to have that in force, on disk ([`record`]), or the next one: then no majority of an older one is left.
 //! A voter that is bound to a holder has them in force only when a majority of them carries its lease: right after a change that may be the lease of a
 //! majority of those before, and of two nodes one may hold it alone while the other is off, which is free when it comes back. A
-//! configuration that was changed while the node was down is taken step by step in the same way.
+//! configuration that was changed while the node was down is taken step by step in the same way; a single step also while a lease is held.
 
 pub mod claim;
 pub mod record;

@@ -243,6 +243,12 @@ impl Voter {
         self.pending.as_ref().filter(|_| self.is_unproven)
     }
 
+    /// The voters of the configuration are the next ones, as after a reload: they come into force when the vote is free, or with the holder.
+    pub fn prove(&mut self, now: Instant) {
+        self.is_unproven = false;
+        self.forget(now);
+    }
+
     /// One of the steps to the voters of the configuration may be taken. It is, unless the vote is bound.
     pub fn step(&mut self, now: Instant, next: Voters) {
         self.forget(now);
@@ -287,6 +293,11 @@ impl Voter {
         let kept = vote.kept.as_ref().is_some_and(|kept| kept.until == FOR_EVER);
         let (ends, holds) = (if kept { vote.until } else { vote.ends() }, vote.is_renewed);
         Some(Bound { holder: &vote.holder, epoch: vote.epoch, left: ends.since(now), kept, holds })
+    }
+
+    /// The node that alone may have the vote for a moment more.
+    pub fn reserved_for(&self, now: Instant) -> Option<&str> {
+        self.reserved.as_ref().filter(|reserved| now < reserved.until).map(|reserved| reserved.successor.as_str())
     }
 
     /// That it gives no vote, because it does not know what it has promised.

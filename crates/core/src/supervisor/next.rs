@@ -4,7 +4,7 @@ use alloc::collections::BTreeMap;
 use alloc::string::String;
 
 use crate::config::Resource;
-use crate::lease::Grant;
+use crate::lease::{Grant, Voters};
 use crate::worker::report::LeaseReport;
 
 #[derive(Debug, Default)]
@@ -15,6 +15,8 @@ pub(super) struct Next {
     pub(super) force: bool,
     /// A node whose vote the primary has had though it is away.
     pub(super) stood_for: Option<String>,
+    /// The voters by which the primary of the daemon before holds its lease, while those of the file may not come into force.
+    pub(super) voters: Option<Voters>,
     /// The highest epoch that the workers have heard of.
     pub(super) highest: u64,
     /// The digests of the voters that the other nodes had in force when they were heard last.

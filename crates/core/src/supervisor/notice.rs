@@ -203,7 +203,10 @@ impl Supervisor {
     pub(super) fn on_freed(&mut self, cx: &mut Context<'_>, why: Freed, is_asked: bool) {
         self.notice.free(cx.now, self.settings.heartbeat_interval, why);
         let waits = self.role == Role::Primary && !self.holds_lease(cx.now);
-        let takes_over = self.role == Role::Secondary && (is_asked || self.takes_over());
+        // A watchdog tells of a release, and not for whom it is. A round in vain would raise the epoch under that one.
+        let reserved = self.peers.voter().and_then(|voter| voter.reserved_for(cx.now));
+        let is_for_another = reserved.is_some_and(|successor| successor != self.peers.me());
+        let takes_over = self.role == Role::Secondary && (is_asked || (self.takes_over() && !is_for_another));
         if waits || (takes_over && self.why_stay_secondary(cx.now).is_none()) {
             if is_asked {
                 self.take_over_now(cx);

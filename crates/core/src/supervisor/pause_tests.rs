@@ -444,7 +444,13 @@ fn what_an_operator_has_forced_runs_on_under_the_next_daemon() {
     for is_forced in [false, true] {
         let config = lease_config(&["b", "c"], "", "");
         let mut bench = DaemonBench::without_record(config.clone());
-        let waiting = Waiting { until: bench.now + s(3), is_forced, budget: s(1), program: "/r".to_string() };
+        let waiting = Waiting {
+            until: bench.now + s(3),
+            is_forced,
+            budget: s(1),
+            program: "/r".to_string(),
+            counts: Default::default(),
+        };
         let found = Found { waiting: [(RESOURCE.to_string(), waiting)].into(), ..Found::default() };
         (bench.daemon, bench.actions) = Daemon::with_found(bench.now, config, PeerProtocol::Lease, 1, found);
         let voters = Voters::new(["a", "b", "c"].map(String::from));
@@ -459,7 +465,8 @@ fn what_an_operator_has_forced_runs_on_under_the_next_daemon() {
 fn a_script_that_was_changed_while_there_was_no_daemon_is_told_as_the_reason_of_the_restart() {
     for (program, is_told) in [("/r", false), ("/old", true)] {
         let until = Instant::from_nanos(0) + s(3600);
-        let waiting = Waiting { until, is_forced: false, budget: s(1), program: program.to_string() };
+        let waiting =
+            Waiting { until, is_forced: false, budget: s(1), program: program.to_string(), counts: Default::default() };
         let found = Found { waiting: [(RESOURCE.to_string(), waiting)].into(), ..Found::default() };
         let config = lease_config(&["b", "c"], "", "exec /r");
         let (daemon, actions) = Daemon::with_found(Instant::from_nanos(0), config, PeerProtocol::Lease, 1, found);

@@ -73,6 +73,9 @@ impl Supervisor {
         if self.is_legacy() {
             settings.friends.truncate(1);
         }
+        if let Some(before) = &self.next.voters {
+            settings.nodes = before.iter().map(ToString::to_string).collect();
+        }
         settings
     }
 

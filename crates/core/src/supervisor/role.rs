@@ -47,7 +47,10 @@ impl Supervisor {
         // What was recorded of a pause may be over by now.
         self.lease_until = waiting.lease();
         (self.told, self.told_before) = (Role::Primary, Role::Primary);
+        self.count_as_before(cx.now, &waiting.counts);
         if !waiting.runs(self.program()) {
+            // The worker before stops what that lease is for, however long it takes.
+            self.lease_until = None;
             self.event(cx, Event::Reconfigured { restart: true, after_pause: false });
         }
         self.set_role(cx, Role::Primary, RoleReason::RunsOn);
@@ -71,7 +74,7 @@ impl Supervisor {
             self.complaints.clear();
         }
         if role != Role::Primary {
-            (self.next.grant, self.next.force) = (None, false);
+            (self.next.grant, self.next.force, self.next.voters) = (None, false, None);
         }
         if role != Role::Secondary {
             self.primary = None;

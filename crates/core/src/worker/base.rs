@@ -46,6 +46,8 @@ pub(crate) struct Base {
     pub(crate) ending: Option<Ending>,
     /// Who alone may have the lease after this worker's end.
     pub(super) successor: Option<String>,
+    /// It ends for the worker of the next daemon, which is the first to ask for the lease.
+    pub(super) comes_again: bool,
     /// The name of this node.
     pub(super) node: String,
     /// Whether the resource is paused.

@@ -83,6 +83,7 @@ impl Worker {
                 self.end(now, Farewell::AsOrdered, "the next worker goes on", EndMode::Orphaned);
             }
             Some(Succession::IsStopped) => {
+                self.base.comes_again = true;
                 self.end(
                     now,
                     Farewell::AsOrdered,
@@ -100,7 +101,7 @@ impl Worker {
         let Some(members) = &self.members else { return };
         let Some(Permit { until, budget, .. }) = members.permit() else { return };
         let program = self.base.resource.exec.to_string();
-        let waiting = Waiting { until, is_forced: members.is_forced(), budget, program };
+        let waiting = Waiting { until, is_forced: members.is_forced(), budget, program, counts: members.counted() };
         if let Some(waits) = self.waits.as_mut().filter(|waits| waits.told.as_ref() != Some(&waiting)) {
             waits.told = Some(waiting.clone());
             self.base.act(Action::Await(Some(waiting)));

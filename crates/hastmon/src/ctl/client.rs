@@ -331,7 +331,10 @@ fn why_unreachable(error: &io::Error, how_to_start: impl Fn() -> String) -> Stri
 fn in_words(error: &io::Error) -> String {
     match error.kind() {
         io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut => format!("it has said nothing for {ANSWER_TIME:?}"),
-        io::ErrorKind::UnexpectedEof => "it closed the connection".to_string(),
+        io::ErrorKind::UnexpectedEof => {
+            "it closed the connection, as when it is restarted. What was asked may go on: see hastmonctl status"
+                .to_string()
+        }
         _ => error.to_string(),
     }
 }

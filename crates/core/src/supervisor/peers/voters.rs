@@ -173,10 +173,16 @@ impl Peers {
         };
         let why_not = (have < needed).then(why_alone).or_else(|| self.why_not_step(voter.voters(), &next, in_force));
         let why_not = why_not.filter(|_| !is_in_force);
+        let is_as_a_reload = self.why_no_majority_then(voter.voters(), goal, in_force).is_none()
+            && self.why_not_step(voter.voters(), goal, in_force).is_none();
         match (why_not, &mut self.voter) {
             (None, Some(voter)) => {
                 voter.note_epoch(lease.highest);
-                voter.step(cx.now, next);
+                if is_as_a_reload {
+                    voter.prove(cx.now);
+                } else {
+                    voter.step(cx.now, next);
+                }
                 self.told_unproven = None;
             }
             (why, _) if why != self.told_unproven => {

@@ -1,11 +1,13 @@
 //! What the roles ask about the lease that is held. Votes answer these questions; a lock service that lends the lease would answer the same ones.
 //! Nobody outside of `members` sees the claim.
 
+use alloc::string::ToString;
+
 use super::Members;
 use crate::guardian::Permit;
 use crate::lease::rules::{Rule, is_off};
 use crate::lease::{FOR_EVER, Terms};
-use crate::succession::Bequest;
+use crate::succession::{Bequest, Counted, Unasked};
 use crate::time::Instant;
 use crate::types::Role;
 
@@ -68,6 +70,15 @@ impl Members {
     /// How many keep their votes for this node, and of how many.
     pub(crate) fn kept_of(&self) -> (usize, usize) {
         (self.claim.kept(), self.claim.voters().len())
+    }
+
+    /// Whose votes carry the lease, for the next daemon.
+    pub(crate) fn counted(&self) -> Counted {
+        let unasked = match self.claim.off() {
+            Some(off) if self.left.as_deref() == Some(off) => Some(Unasked::Off(off.to_string())),
+            other => other.or(self.kept_by.as_deref()).map(|node| Unasked::Keeps(node.to_string())),
+        };
+        Counted { voters: self.claim.voters().iter().map(ToString::to_string).collect(), unasked }
     }
 
     /// The lease as the worker of the next daemon gets it.

@@ -80,7 +80,10 @@ impl Members {
     /// At the end of a worker. A lease that was won for the next worker of this node stays.
     pub(crate) fn release_at_end(&mut self, base: &mut Base, successor: Option<String>) {
         self.candidacy = None;
-        if successor.as_deref() != Some(self.claim.me()) {
+        if base.comes_again {
+            // That one may have no such resource any more: the votes are given back, and reserved for a moment.
+            self.release(base, Some(self.claim.me().to_string()));
+        } else if successor.as_deref() != Some(self.claim.me()) {
             self.release(base, successor);
         }
     }

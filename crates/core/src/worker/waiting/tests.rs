@@ -183,7 +183,13 @@ fn the_end_takes_no_longer_than_was_promised_before_the_times_were_changed() {
 #[test]
 fn the_next_worker_goes_on_with_the_same_script_alone() {
     let until = Instant::from_nanos(0) + Duration::from_secs(7);
-    let waiting = |program: &str| Waiting { until, is_forced: false, budget: ms(500), program: program.to_string() };
+    let waiting = |program: &str| Waiting {
+        until,
+        is_forced: false,
+        budget: ms(500),
+        program: program.to_string(),
+        counts: Default::default(),
+    };
     let assignment = |role, must_stop| {
         let mut assignment = crate::testing::assignment(role, "exec /r");
         assignment.lease = Some(LeasePart { must_stop, ..Cluster::part(None) });

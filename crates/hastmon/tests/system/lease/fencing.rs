@@ -119,6 +119,21 @@ fn of_two_hosts_the_one_that_is_left_has_the_other_one_fenced_and_takes_over() {
     assert_eq!((lab.count("b", "fence res a"), lab.count("a", "fence res b")), (1, 0));
 }
 
+/// The next daemon has never heard the other one.
+#[test]
+fn of_two_hosts_the_one_that_is_left_has_both_votes_under_its_next_daemon() {
+    let Some(lab) = plan(&["a", "b"]).hosts() else { return };
+    lab.fence_by("exit 0", "");
+    lab.run_standard();
+    lab.power_off("b");
+    lab.wait_call("a", "fence res b", 1);
+    assert_eq!(lab.ctl("a", &["leave"]).code, 0);
+    assert_eq!(lab.ended("a"), 0);
+    lab.start("a");
+    wait_says(&lab, "a", "lease", "2 of 2 votes");
+    assert_eq!(lab.count("a", "stop res"), 0);
+}
+
 /// Its cable is out, and the other one is well: that has it turned off.
 #[test]
 fn of_two_hosts_the_one_without_a_link_has_nobody_fenced() {
