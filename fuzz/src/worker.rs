@@ -130,7 +130,7 @@ impl World {
             now,
             Assignment {
                 node: "a".to_string(),
-                resource,
+                resource: resource.into(),
                 role,
                 changed_from,
                 replaces,

@@ -54,7 +54,7 @@ mod tests {
 
     fn resource(stop: Duration, kill: Option<Duration>) -> Resource {
         let resource = crate::testing::assignment(Role::Primary, "").resource;
-        Resource { stop_timeout: stop, kill_timeout: kill, ..resource }
+        Resource { stop_timeout: stop, kill_timeout: kill, ..*resource }
     }
 
     fn steps(hook: &str, in_haste: bool) -> [Treatment; 6] {

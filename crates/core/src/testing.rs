@@ -38,7 +38,7 @@ pub(crate) fn assignment(role: Role, settings: &str) -> Assignment {
     let resource = resource(settings);
     Assignment {
         node: "a".to_string(),
-        resource,
+        resource: resource.into(),
         role,
         changed_from: None,
         replaces: None,

@@ -290,7 +290,7 @@ impl Worker {
     }
 
     /// The settings in force.
-    pub const fn resource(&self) -> &Resource {
+    pub fn resource(&self) -> &Resource {
         &self.base.resource
     }
 

@@ -37,7 +37,7 @@ pub(crate) fn worker(data: &[u8]) {
     };
     let assignment = Assignment {
         node: "a".to_string(),
-        resource,
+        resource: resource.into(),
         role,
         changed_from: None,
         replaces: None,

@@ -1,7 +1,6 @@
 //! A lease that was held under the daemon before goes on by the same votes. Decides when the nodes of the file take their place: when a reload would be
 //! accepted.
 
-use alloc::boxed::Box;
 use alloc::string::ToString;
 
 use super::{Context, Supervisor};
@@ -29,7 +28,7 @@ impl Supervisor {
     pub(super) fn mind_voters_of_before(&mut self, cx: &mut Context<'_>) {
         let Some(voter) = self.peers.voter().filter(|_| self.report.is_some()) else { return };
         if self.next.voters.take_if(|before| voter.unproven().is_none() || voter.voters() != before).is_some() {
-            self.order(cx, Order::Reconfigure(Box::new(self.settings_for_worker())));
+            self.order(cx, Order::Reconfigure(self.settings_for_worker()));
         }
     }
 }

@@ -68,8 +68,8 @@ impl Supervisor {
     }
 
     /// Among originals a worker needs to know whether there are friends, not who they are: its assignment has to fit into one packet.
-    pub(super) fn settings_for_worker(&self) -> Resource {
-        let mut settings = Resource { exec: self.program().clone(), ..self.settings.clone() };
+    pub(super) fn settings_for_worker(&self) -> Box<Resource> {
+        let mut settings = Box::new(Resource { exec: self.program().clone(), ..self.settings.clone() });
         if self.is_legacy() {
             settings.friends.truncate(1);
         }
@@ -137,7 +137,7 @@ impl Supervisor {
         self.latest = Latest::new(cx.now, exec.clone(), false);
         self.told_before = self.told;
         let id = WorkerId(cx.new_id());
-        let resource = Resource { exec, ..self.settings_for_worker() };
+        let resource = Box::new(Resource { exec, ..*self.settings_for_worker() });
         let assignment = Assignment {
             node: self.peers.me().to_string(),
             resource,

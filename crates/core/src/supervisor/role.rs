@@ -1,6 +1,5 @@
 //! The role of a resource on this node: how it is taken up, changes and is given up for good.
 
-use alloc::boxed::Box;
 use alloc::string::ToString;
 
 use super::context::Context;
@@ -173,7 +172,7 @@ impl Supervisor {
         if restart && !self.is_paused() {
             self.exchange_program(cx);
         } else {
-            self.order(cx, Order::Reconfigure(Box::new(self.settings_for_worker())));
+            self.order(cx, Order::Reconfigure(self.settings_for_worker()));
         }
     }
 

@@ -3,7 +3,6 @@
 //! Decides how long the one before is good beside it: until every other node has called with the new one. Nothing of that is written down, so a daemon that is
 //! started anew has the secret of its file alone. No time ends it: a node that was forgotten would be cut off then, long after anybody thinks of it.
 
-use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::string::{String, ToString};
 
@@ -78,7 +77,7 @@ impl Supervisor {
         let former = self.settings.key.as_mut().and_then(|key| key.former.take_if(|_| self.secrets.0.is_empty()));
         // Its worker calls the others again, and they learn that this node has the new one.
         if former.is_some() {
-            self.order(cx, Order::Reconfigure(Box::new(self.settings_for_worker())));
+            self.order(cx, Order::Reconfigure(self.settings_for_worker()));
         }
         former.is_some()
     }

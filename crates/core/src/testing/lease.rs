@@ -150,7 +150,8 @@ impl Cluster {
             unfit: Unfit::default(),
         };
         let peers = ["b", "c", "d"].map(peer).into();
-        let assignment = Assignment { resource, lease: Some(part), in_haste: true, ..super::assignment(role, "") };
+        let assignment =
+            Assignment { resource: resource.into(), lease: Some(part), in_haste: true, ..super::assignment(role, "") };
         let mut cluster = Self { bench: Bench::of(assignment, Some(script)), peers, refuses: None, log: Vec::new() };
         cluster.settle();
         cluster

@@ -1,5 +1,6 @@
 //! What the main daemon tells a worker when it begins.
 
+use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::string::String;
 
@@ -18,8 +19,8 @@ use crate::types::Role;
 pub struct Assignment {
     /// The name of this node.
     pub node: String,
-    /// The resource, as configured for this node.
-    pub resource: Resource,
+    /// The resource, as configured for this node. Boxed: each copy on the stack takes pages that a worker keeps.
+    pub resource: Box<Resource>,
     /// The role to play.
     pub role: Role,
     /// The role before, when the script has not been told of the change yet.
@@ -45,7 +46,7 @@ impl Assignment {
     /// An order for a worker that has not begun, because another one of this resource still runs on this node; false: it shall not begin at all.
     pub fn hear(&mut self, order: Order) -> bool {
         match (order, &mut self.lease) {
-            (Order::Reconfigure(resource), _) => self.resource = *resource,
+            (Order::Reconfigure(resource), _) => self.resource = resource,
             (Order::Pause(pause), Some(part)) => part.pause = pause,
             (Order::MustStop, Some(part)) => part.must_stop = true,
             (Order::Fenced { node, .. }, Some(part)) => part.off = Some(node),

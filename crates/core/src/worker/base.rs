@@ -1,5 +1,6 @@
 //! What the roles share: the resource and its state, its hooks, what was told, and how the worker ends.
 
+use alloc::boxed::Box;
 use alloc::collections::VecDeque;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
@@ -24,7 +25,7 @@ use crate::worker::watch::Watch;
 /// What the roles share.
 #[derive(Debug)]
 pub(crate) struct Base {
-    pub(crate) resource: Resource,
+    pub(crate) resource: Box<Resource>,
     pub(crate) state: State,
     pub(crate) attempts: u32,
     pub(super) guardian: Guardian,

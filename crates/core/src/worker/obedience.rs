@@ -109,10 +109,9 @@ impl Worker {
 
     /// Settings that are in force from now on. In a frame of its own: it is large, and other orders would use that stack, too.
     #[inline(never)]
-    fn reconfigure(&mut self, now: Instant, mut resource: Box<Resource>) {
+    fn reconfigure(&mut self, now: Instant, resource: Box<Resource>) {
         self.base.guardian.reconfigure(&resource);
-        core::mem::swap(&mut self.base.resource, &mut resource);
-        let old = resource;
+        let old = core::mem::replace(&mut self.base.resource, resource);
         // By a shorter heartbeat it may be due already.
         self.base.report_due = now;
         if let Some(members) = &mut self.members {

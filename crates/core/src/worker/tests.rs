@@ -252,7 +252,8 @@ fn no_process_is_started_for_an_event_that_nothing_of_the_resource_wants_to_know
     ] {
         let resource = Resource { exec: exec.clone(), ..resource("") };
         let changed_from = Some(Role::Init);
-        let mut bench = Bench::of(Assignment { changed_from, resource, ..assignment(Role::Watchdog, "") }, None);
+        let mut bench =
+            Bench::of(Assignment { changed_from, resource: resource.into(), ..assignment(Role::Watchdog, "") }, None);
         let told = bench.runs();
         if told.is_some() {
             bench.ends(role, 0);

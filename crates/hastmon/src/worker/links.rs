@@ -19,7 +19,7 @@ use hastmon_core::wire::nv::List;
 use hastmon_core::wire::peer::{Heard, Hello, PROTOCOLS, Said, Welcome};
 use hastmon_core::wire::tag;
 use hastmon_core::worker::{Input, LinkEvent, LinkId};
-use tokio::sync::{Semaphore, mpsc};
+use tokio::sync::Semaphore;
 use tokio::task::{AbortHandle, JoinHandle};
 
 mod originals;
@@ -48,7 +48,7 @@ const DOES_NOT_READ: &str = "it does not read what is sent to it";
 pub(super) struct Links {
     news: News,
     /// Where it is told which networks are lost.
-    ways: mpsc::Sender<Box<Report>>,
+    ways: Rc<Outbox<Report>>,
     dialer: Dialer,
     open: HashMap<LinkId, Open>,
     complaints: Arc<Semaphore>,
@@ -92,7 +92,7 @@ impl Drop for Open {
 impl Links {
     pub(super) fn new(
         news: News,
-        ways: mpsc::Sender<Box<Report>>,
+        ways: Rc<Outbox<Report>>,
         source: Option<IpAddr>,
         introduction: Option<Introduction>,
         names: &Names,
@@ -130,7 +130,7 @@ impl Links {
             asks_holder: true,
         };
         let caller = Caller::new(&self.dialer, address, resource);
-        let (news, networks) = (self.news.clone(), self.ways.clone());
+        let (news, networks) = (self.news.clone(), Rc::clone(&self.ways));
         let is_up = Rc::new(Cell::new(false));
         let up = Rc::clone(&is_up);
         // What the handshake needs is not kept for as long as the connection.
@@ -146,7 +146,7 @@ impl Links {
                                 let heard = Box::new(Heard::decode(&list).map_err(NetError::from)?);
                                 let _ = news.send(Input::Link(link, LinkEvent::Heard(heard)).into()).await;
                             }
-                            ways::Heard::Way(report) => _ = networks.send(report.into()).await,
+                            ways::Heard::Way(report) => _ = networks.put(report),
                         }
                         Ok(())
                     };

@@ -22,6 +22,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use hastmon_core::config::{MAX_NODES, MAX_WAYS};
 use hastmon_core::hooks::Hook;
 use hastmon_core::succession::{Succession, Waiting};
 use hastmon_core::ways::Report;
@@ -46,11 +47,15 @@ use crate::ipc::{Channel, FromWorker, Setup, ToWorker};
 use crate::log_event;
 use crate::os::realtime::Starter;
 use crate::os::{clock, heap, log, process, realtime, sysexits};
+use crate::outbox::{Unsent, outbox};
 use crate::succession::{self, Meeting};
 
 /// News from the tasks of this process that wait in line. They come in ones and twos at every heartbeat; a task that finds the line full
 /// waits.
 const MAX_NEWS: usize = 64;
+
+/// News of networks that wait to be passed on, in the next turn of the loop: each way to each node may be lost and back in one.
+const MAX_WAYS_UNTOLD: usize = 2 * MAX_NODES * MAX_WAYS;
 
 /// So many descriptors that are ready are told of at once, as many as a worker has on a bad day: there is room for each in every worker, and the
 /// runtime's own number takes 12 kB.
@@ -106,7 +111,7 @@ struct Life {
     hands: Hands,
     sleeper: Sleeper,
     inbox: mpsc::Receiver<Box<Input>>,
-    networks: mpsc::Receiver<Box<Report>>,
+    networks: Unsent<Report>,
     remains: Rc<Remains>,
     /// What it has decided at its beginning.
     first: Vec<Action>,
@@ -132,10 +137,10 @@ async fn begin(daemon: OwnedFd) -> io::Result<Option<Box<Life>>> {
     let (worker, first) = new_worker(&setup.assignment);
     let Setup { ref assignment, node, source, feeder, .. } = *setup;
     let (news, inbox) = mpsc::channel(MAX_NEWS);
-    let (ways, networks) = mpsc::channel(MAX_NEWS);
+    let (ways, networks) = outbox(MAX_WAYS_UNTOLD);
     let (role, name) = (assignment.role, assignment.resource.name.clone());
     let introduction = assignment.lease.as_ref().map(|_| Introduction { node: assignment.node.clone(), role });
-    let links = Links::new(news.clone(), ways, source, introduction, &assignment.names);
+    let links = Links::new(news.clone(), Rc::new(ways), source, introduction, &assignment.names);
     let mut hands = Hands {
         meeting: None,
         files: Files::new(name, held, notebook.clone()),
@@ -178,7 +183,7 @@ async fn run(life: &mut Life) {
             next = successor(hands.meeting.as_ref()) => Input::Successor(next),
             // Nothing follows from it here.
             Some(report) = networks.recv() => {
-                hands.daemon.tell(FromWorker::Way(*report));
+                hands.daemon.tell(FromWorker::Way(report));
                 continue;
             }
             () = sleeper.until_due(worker) => Input::Timer,

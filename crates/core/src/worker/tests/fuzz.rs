@@ -109,7 +109,7 @@ impl Fuzz {
         let replaces = replaces.then(|| address(B));
         let resource = settings(0);
         let (worker, actions) =
-            Worker::new(now, Assignment { resource, changed_from, replaces, ..assignment(role, "") });
+            Worker::new(now, Assignment { resource: resource.into(), changed_from, replaces, ..assignment(role, "") });
         let mut fuzz = Self {
             worker,
             role,
