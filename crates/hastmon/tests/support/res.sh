@@ -26,6 +26,8 @@ alive() {
 case $event in
 start)
     alive && exit 0
+    # One that is cut short from here on is on record as up, and may have started nothing.
+    echo 2>/dev/null >"$dir/begun.$name"
     log up "$name"
     if [ "$kind" = file ]; then
         : >"$run"
@@ -35,18 +37,19 @@ start)
         (read -r self _ </proc/self/stat && echo "$self" 1<>"$run" && exec setsid sleep 100000) </dev/null >/dev/null 2>&1 &
         echo $! 1<>"$run"
     fi
+    true 2>/dev/null >"$dir/begun.$name"
     ;;
 status)
     alive && exit 0
     exit 1
     ;;
 stop | kill)
-    alive || exit 0
-    if [ "$kind" = process ]; then
+    alive || [ -s "$dir/begun.$name" ] || exit 0
+    if [ "$kind" = process ] && alive; then
         kill -9 "$pid"
         while alive; do sleep 0.01; done
     fi
-    rm -f "$run"
+    rm -f "$run" "$dir/begun.$name"
     log down "$name"
     ;;
 esac

@@ -147,7 +147,10 @@ fn a_part_that_does_not_run_is_named_in_the_place_of_an_exit_code() {
     let Some(lab) = cluster(&format!("address {FLOATING}/24")) else { return };
     ["a", "b"].into_iter().for_each(|node| lab.before(node, "start", "exit 1"));
     lab.start_all();
-    let told = |node: &str| Some(lab.res(node).says("script").to_owned()).filter(|script| script.contains("start: "));
+    // What `status` has said after it has a line of its own.
+    let told = |node: &str| {
+        lab.ctl(node, &["status"]).stdout.lines().find(|line| line.contains("script: start: ")).map(str::to_owned)
+    };
     let script = wait_some("a start has failed", || ["a", "b"].into_iter().find_map(told));
     assert!(script.contains("start: exec /") && !script.contains("exit code"), "{script}");
 }
