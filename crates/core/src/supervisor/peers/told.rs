@@ -68,7 +68,9 @@ impl Peers {
 
     /// What each node that is connected to this one said of itself last.
     pub(crate) fn words(&self, now: Instant, settings: &Resource) -> BTreeMap<&str, Word> {
-        let mut latest: Vec<&Peer> = self.connected().filter(|peer| peer.is_proven).collect();
+        // One that has left the file stays connected for as long as it lives, and takes nothing over.
+        let counts = |peer: &&Peer| peer.role != Role::Secondary || settings.nodes.contains(&peer.node);
+        let mut latest: Vec<&Peer> = self.connected().filter(|peer| peer.is_proven).filter(counts).collect();
         latest.sort_by_key(|peer| peer.heard);
         let word = |peer: &Peer| Word {
             role: peer.role,

@@ -81,6 +81,17 @@ fn a_primary_that_runs_it_says_by_what_right_and_what_would_end_it() {
 }
 
 #[test]
+fn a_node_that_has_left_the_file_is_not_said_to_take_over() {
+    let mut bench = of(Role::Primary, State::Run, 3);
+    bench.peer("b", Role::Secondary, 100, State::Stopped);
+    bench.peer("c", Role::Secondary, 100, State::Stopped);
+    let supervisor = &bench.daemon.resources()[0];
+    let mut settings = supervisor.settings().clone();
+    settings.nodes.retain(|node| node != "b");
+    assert_eq!(supervisor.peers().words(bench.now, &settings).into_keys().collect::<Vec<_>>(), ["c"]);
+}
+
+#[test]
 fn a_resource_that_ends_again_and_again_is_said_not_to_stay_up_with_its_last_words() {
     use crate::failures::Failure;
     use crate::hooks::{Exit, Hook, Outcome};
