@@ -38,8 +38,8 @@ impl Worker {
     /// The length of the lease, where what runs can go on without a daemon.
     fn lease_to_wait_with(&self, now: Instant) -> Option<crate::time::Duration> {
         let members = self.members.as_deref().filter(|_| self.base.ending.is_none())?;
-        // What a majority keeps its votes for runs on with no worker at all.
-        let is_left = self.base.is_paused() && members.is_kept();
+        // What a majority keeps its votes for runs on with no worker at all. That it does without the other one of two nodes is not on disk.
+        let is_left = self.base.is_paused() && members.is_kept() && !members.is_left_alone();
         // Its own lease, or that of the worker whose place it has just taken.
         let has_lease = members.lease_ends().is_some_and(|end| now < end);
         let runs_on = matches!(self.duty, Duty::Primary(_)) && has_lease && !is_left;

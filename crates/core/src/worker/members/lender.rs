@@ -72,6 +72,11 @@ impl Members {
         (self.claim.kept(), self.claim.voters().len())
     }
 
+    /// Of two nodes the other one is away, and this one has its vote.
+    pub(crate) fn is_left_alone(&self) -> bool {
+        self.claim.off().is_some()
+    }
+
     /// Whose votes carry the lease, for the next daemon.
     pub(crate) fn counted(&self) -> Counted {
         let unasked = match self.claim.off() {
