@@ -374,10 +374,9 @@ pub enum Event {
         /// Who votes here.
         here: String,
     },
-    /// The configuration with which the node has started has other voters than those in force before, and the step to them is not allowed yet.
+    /// The configuration has other voters than those in force before, and the step to them is not allowed yet.
     #[error(
-        "the nodes were changed while hastmon did not run here, and those of before count until the step is safe (see Changing the nodes in \
-         hastmon(8)): {why}"
+        "the nodes of before count until the step to those of the file is safe (see Changing the nodes in hastmon(8)): {why}"
     )]
     VotersUnproven {
         /// Why not.

@@ -235,6 +235,11 @@ pub(crate) fn is_pair(nodes: usize) -> bool {
     nodes == 2
 }
 
+/// Two nodes are to become more.
+pub(crate) fn outgrows_pair(before: &Voters, next: &Voters) -> bool {
+    is_pair(before.len()) && next.len() > before.len()
+}
+
 /// Two nodes, of which one can have the other turned off.
 pub(crate) fn is_fenced_pair(settings: &Resource) -> bool {
     is_pair(settings.nodes.len()) && settings.fence.is_some()

@@ -17,6 +17,8 @@ const B: HostId = HostId(1);
 const W: HostId = HostId(2);
 const BEAT: Duration = Duration::from_secs(1);
 const SEEDS: u64 = 6;
+/// For what has many cases, or takes minutes of a cluster.
+const LONG_SEEDS: u64 = 2;
 const FENCE: &str = " fence /bin/fence\n";
 const REQUIRED: &str = " fence /bin/fence\n fence_required on\n";
 
@@ -368,7 +370,8 @@ fn restart(world: &mut World, host: HostId) {
 #[test]
 fn a_host_that_is_back_with_its_own_vote_on_disk_lets_the_new_holder_go_first() {
     // Whether or not its script can say that nothing runs there.
-    for (seed, status) in (0..SEEDS).flat_map(|seed| [Behaviour::Works, Behaviour::Hangs].map(|status| (seed, status)))
+    for (seed, status) in
+        (0..LONG_SEEDS).flat_map(|seed| [Behaviour::Works, Behaviour::Hangs].map(|status| (seed, status)))
     {
         let mut world = equal_pair(seed);
         world.apply(Fault::PowerLoss(A));
@@ -394,7 +397,8 @@ fn of_two_hosts_the_one_that_is_left_goes_on_under_its_next_daemon() {
         (Fault::PowerLoss(B), Behaviour::Fails(1), 20, 0),
         (Fault::PowerLoss(B), Behaviour::Works, 1, 0),
     ];
-    for ((loss, fence, after, calls), seed) in ways.iter().flat_map(|way| (0..SEEDS).map(move |seed| (way, seed))) {
+    for ((loss, fence, after, calls), seed) in ways.iter().flat_map(|way| (0..LONG_SEEDS).map(move |seed| (way, seed)))
+    {
         let mut world = equal_pair(seed);
         set_fence(&mut world, A, *fence, BEAT);
         world.apply(loss.clone());
@@ -410,5 +414,123 @@ fn of_two_hosts_the_one_that_is_left_goes_on_under_its_next_daemon() {
         world.apply(Fault::Switchover(A, Some(B)));
         world.until(BEAT * 10, "it runs on b", |world| world.runs_on(B));
         never_twice(&world);
+    }
+}
+
+#[test]
+fn of_two_hosts_the_one_that_is_left_has_its_lease_after_a_restart_during_a_pause() {
+    for seed in 0..LONG_SEEDS {
+        let mut world = equal_pair(seed);
+        world.apply(Fault::PauseResource(A, None));
+        world.run_for(BEAT * 5);
+        world.apply(Fault::PowerLoss(B));
+        world.run_for(BEAT * 10);
+        restart(&mut world, A);
+        world.run_for(BEAT * 10);
+        world.apply(Fault::ResumeResource(A));
+        world.run_for(BEAT * 10);
+        assert_eq!(world.kernel.exclusion.changes.len(), 1, "it ran all the time, seed {seed}");
+        world.apply(Fault::ResourceDies(A));
+        world.until(BEAT * 5, "it is started again", |world| world.runs_on(A));
+    }
+}
+
+/// Two hosts, on `a` of which it runs, and a witness that is in its own file alone; with a file that has all three for each.
+fn pair_and_a_stranger(seed: u64) -> (World, [Fault; 2]) {
+    let mut cluster = Cluster::new(&THREE).with_lease();
+    cluster.fence = Some(FENCE);
+    let file = |host: HostId, edition, nodes| {
+        Fault::Voters(host, edition, Box::new(cluster.config_with(host.0, |node| node < nodes)))
+    };
+    let mut world = cluster.build(seed, Detail::Story);
+    [A, B, W].into_iter().for_each(|host| world.apply(Fault::PowerLoss(host)));
+    for host in [A, B] {
+        world.apply(file(host, 1, 2));
+        world.apply(Fault::Boot(host));
+    }
+    world.until(BEAT * 9, "it runs on a", |world| world.runs_on(A));
+    world.apply(Fault::Boot(W));
+    world.run_for(BEAT * 12);
+    world.kernel.fences.on_again = Some(BEAT * 15);
+    (world, [A, B].map(|host| file(host, 2, 3)))
+}
+
+/// The other one goes on alone by its own file, whatever this one and the third agree on.
+#[test]
+fn a_third_node_that_only_one_of_two_hosts_knows_of_makes_no_second_majority() {
+    let orders: [&[HostId]; 4] = [&[A], &[B], &[A, B], &[B, A]];
+    // The cut comes before the last reload, in the midst of what follows from it, and later.
+    let moments = [None, Some(0), Some(2), Some(500), Some(1_500), Some(10_000)];
+    let cases = orders.into_iter().flat_map(|hosts| moments.map(|after_ms| (hosts, after_ms)));
+    for (seed, (hosts, after_ms)) in (0..).zip(cases.cycle().take(48)) {
+        let (mut world, files) = pair_and_a_stranger(seed);
+        for host in hosts {
+            world.run_for(BEAT * 5);
+            if after_ms.is_none() && Some(host) == hosts.last() {
+                cut(&mut world, A, B);
+            }
+            // In the second half by a restart.
+            if seed >= 24 {
+                world.apply(Fault::KillDaemon(*host));
+                world.at(world.now() + BEAT / 10, Fault::StartDaemon(*host));
+            }
+            world.apply(files[host.0].clone());
+        }
+        world.run_for(Duration::from_millis(after_ms.unwrap_or(0)));
+        cut(&mut world, A, B);
+        world.run_for(BEAT * 100);
+        assert_eq!(world.kernel.exclusion.overlaps, [], "{hosts:?}, cut after {after_ms:?} ms, seed {seed}");
+    }
+}
+
+#[test]
+fn two_hosts_get_a_witness_without_an_interruption_and_go_on_with_it() {
+    for (seed, order) in (0..LONG_SEEDS).flat_map(|seed| [[A, B], [B, A]].map(|order| (seed, order))) {
+        let (mut world, files) = pair_and_a_stranger(seed);
+        for host in order {
+            world.apply(files[host.0].clone());
+            world.run_for(BEAT * 80);
+        }
+        assert_eq!(world.kernel.exclusion.changes.len(), 1, "it ran all the time: {order:?}, seed {seed}");
+        assert_eq!([A, B].map(|host| world.voters_in_force(host).unwrap().len()), [3, 3]);
+        world.apply(Fault::PowerLoss(A));
+        world.until(BEAT * 10, "it runs on b", |world| world.runs_on(B));
+    }
+}
+
+#[test]
+fn while_only_the_primary_has_the_witness_in_its_file_either_host_may_fail() {
+    for (seed, (lost, left)) in (0..LONG_SEEDS).flat_map(|seed| [(A, B), (B, A)].map(|hosts| (seed, hosts))) {
+        let (mut world, [file, _]) = pair_and_a_stranger(seed);
+        world.apply(file);
+        world.run_for(BEAT * 10);
+        world.apply(Fault::PowerLoss(lost));
+        world.run_for(BEAT * 200);
+        assert!(
+            world.runs_on(left) && world.has_run_for(BEAT * 180),
+            "{lost:?} is lost, seed {seed}\n{}",
+            world.kernel.trace.show()
+        );
+        never_twice(&world);
+    }
+}
+
+#[test]
+fn a_witness_that_only_one_of_two_hosts_has_dropped_makes_no_second_majority() {
+    let mut cluster = Cluster::new(&THREE).with_lease();
+    cluster.fence = Some(FENCE);
+    let cases = [A, B].into_iter().flat_map(|host| [0, 1, 10].map(|after| (host, after)));
+    for (seed, (host, after)) in (0..).zip(cases.cycle().take(12)) {
+        let mut world = running(seed);
+        world.kernel.fences.on_again = Some(BEAT * 15);
+        if seed >= 6 {
+            world.apply(Fault::KillDaemon(host));
+            world.at(world.now() + BEAT / 10, Fault::StartDaemon(host));
+        }
+        world.apply(Fault::Voters(host, 1, Box::new(cluster.config_with(host.0, |node| node < 2))));
+        world.run_for(BEAT * after);
+        world.isolate(host);
+        world.run_for(BEAT * 100);
+        assert_eq!(world.kernel.exclusion.overlaps, [], "{host:?}, cut after {after} s, seed {seed}");
     }
 }

@@ -203,6 +203,11 @@ impl Claim {
             Some(node).filter(|node| is_pair(self.voters.len()) && self.voters.contains(node) && *node != self.me);
     }
 
+    /// Every vote has to be asked for from now on.
+    pub fn stand_in_for_nobody(&mut self) {
+        self.off = None;
+    }
+
     /// The node for whose vote this one stands.
     pub fn off(&self) -> Option<&str> {
         self.off.as_deref()

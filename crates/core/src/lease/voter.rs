@@ -342,6 +342,12 @@ impl Voter {
         self.forget(now);
     }
 
+    /// A new configuration whose voters do not come into force before they are [proven](Self::prove).
+    pub fn propose(&mut self, voters: Voters) {
+        self.pending = (voters != self.voters).then_some(voters);
+        self.is_unproven = self.pending.is_some();
+    }
+
     /// What came with a verdict or a release is on disk.
     pub fn recorded(&mut self, record: &Record) {
         self.recorded = record.voters.digest();

@@ -1,12 +1,14 @@
-//! A lease that was held under the daemon before goes on by the same votes. Decides when the nodes of the file take their place: when a reload would be
-//! accepted.
+//! A lease goes on by the same votes under the next daemon, and when two nodes are to become three. Decides when the nodes of the file take their
+//! place: as soon as the voter of this node may go by them.
 
 use alloc::string::ToString;
 
 use super::{Context, Supervisor};
+use crate::fence::is_pair;
 use crate::lease::Voters;
 use crate::succession::{Counted, Unasked};
 use crate::time::Instant;
+use crate::types::Role;
 use crate::worker::order::Order;
 
 impl Supervisor {
@@ -21,6 +23,13 @@ impl Supervisor {
             let me = self.peers.me().to_string();
             self.peers.fence.listen_for(now, &me, &self.settings);
             self.peers.fence.note_end(node, true);
+        }
+    }
+
+    /// After a reload: a primary does not tell of a third node before the other one of two has it in its file.
+    pub(super) fn go_on_as_one_of_two(&mut self) {
+        if self.role == Role::Primary && is_pair(self.settings.nodes.len()) && self.peers.waits_for_the_other() {
+            self.next.voters = self.voters_in_force().cloned();
         }
     }
 

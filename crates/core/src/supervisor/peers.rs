@@ -11,7 +11,7 @@ use crate::config::{Address, Resource};
 use crate::daemon::action::Action;
 use crate::daemon::ids::{ConnId, WorkerId};
 use crate::event::Event;
-use crate::fence::Fence;
+use crate::fence::{Fence, is_fenced_pair, is_pair, outgrows_pair};
 use crate::fitness::Unfit;
 use crate::lease::record::Record;
 use crate::lease::rules::{Rule, is_off};
@@ -217,10 +217,15 @@ impl Peers {
     }
 
     /// `highest`: the highest epoch that the worker has heard of.
-    pub(crate) fn reconfigure(&mut self, now: Instant, settings: &Resource, highest: u64) {
+    pub(crate) fn reconfigure(&mut self, now: Instant, before: &Resource, settings: &Resource, highest: u64) {
         if let Some(voter) = &mut self.voter {
             voter.note_epoch(highest);
-            voter.reconfigure(now, Voters::of(settings));
+            let voters = Voters::of(settings);
+            if is_fenced_pair(before) && outgrows_pair(voter.voters(), &voters) {
+                voter.propose(voters);
+            } else {
+                voter.reconfigure(now, voters);
+            }
         }
         self.fence.listen_for(now, &self.me, settings);
     }
@@ -367,6 +372,10 @@ impl Peers {
                 News::Nothing
             }
             Said::Fetch => News::Wanted { node },
+            // Of two nodes it gets no lease by another file than the one here, whoever else has that.
+            Said::Outranks if is_pair(settings.nodes.len()) && peer.voters != Voters::of(settings).digest() => {
+                News::Nothing
+            }
             Said::Outranks => News::Outranked { node, priority: peer.priority },
         }
     }

@@ -140,7 +140,7 @@ impl Supervisor {
             // It had left the configuration, and its worker has not ended yet.
             self.peers.set_leaving(false);
             let role = settings.role_on_start;
-            self.peers.reconfigure(cx.now, &settings, self.next.highest);
+            self.peers.reconfigure(cx.now, &self.settings, &settings, self.next.highest);
             self.settings = settings;
             self.give_role(cx, role, RoleReason::Start);
             return;
@@ -148,7 +148,8 @@ impl Supervisor {
         if settings == self.settings {
             return;
         }
-        self.peers.reconfigure(cx.now, &settings, self.next.highest);
+        self.peers.reconfigure(cx.now, &self.settings, &settings, self.next.highest);
+        self.go_on_as_one_of_two();
         let runs = Some(self.program().clone()).filter(|_| self.role != Role::Init);
         let restart = runs.as_ref().is_some_and(|runs| *runs != settings.exec);
         let follows = self.follows_file(&settings);

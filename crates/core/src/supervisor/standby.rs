@@ -106,6 +106,10 @@ pub(crate) fn standby(now: Instant, supervisor: &Supervisor) -> Option<Standby> 
         let failed = failed.map_or(String::new(), |failure| format!(" ({failure})"));
         return Some(Standby::Waits(left, format!("{STARTS_HAVE_FAILED}{failed}")));
     }
+    if supervisor.peers().waits_for_the_other() {
+        let why = "the new nodes of its file count when the other one of two hosts has that file, too";
+        return Some(Standby::Cannot(why.to_string()));
+    }
     if let Some(why) = too_few_votes(now, supervisor, lease) {
         return Some(Standby::Cannot(why));
     }

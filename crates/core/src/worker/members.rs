@@ -10,7 +10,7 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
 use crate::config::{Address, Resource};
-use crate::fence::is_pair;
+use crate::fence::{is_pair, outgrows_pair};
 use crate::hooks::Hook;
 use crate::lease::claim::Claim;
 use crate::lease::rules::{Rule, is_off};
@@ -452,6 +452,10 @@ impl Members {
             }
         }
         self.new_voters = Some(Voters::of(&base.resource));
+        if self.tells_of_a_third() {
+            (self.left, self.kept_by) = (None, None);
+            self.claim.stand_in_for_nobody();
+        }
         self.claim.reconfigure(self.claim.voters().clone(), terms(&base.resource));
         self.adopt_voters(now);
         self.next_beat = self.next_beat.min(now + base.heartbeat());
@@ -486,10 +490,16 @@ impl Members {
 
     /// The vote of a node that is off counts as given, unless it has had other voters in force: with a third one it could win when it is back.
     fn stand_in_for(&mut self, node: String) {
-        if self.in_force.get(&node).is_none_or(|theirs| *theirs == self.claim.voters().digest()) {
+        let is_same = self.in_force.get(&node).is_none_or(|theirs| *theirs == self.claim.voters().digest());
+        if is_same && !self.tells_of_a_third() {
             self.left = Some(node.clone());
             self.claim.stand_in_for(node);
         }
+    }
+
+    /// It counts two nodes, and says that its file has more: the other one may go by those from then on.
+    fn tells_of_a_third(&self) -> bool {
+        self.new_voters.as_ref().is_some_and(|new| outgrows_pair(self.claim.voters(), new))
     }
 
     /// The daemon of this node ends, and it runs nothing. Of two nodes the other one counts on that: it goes on without this one's vote, and need not have it fenced.

@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 use super::Peers;
 use crate::config::Resource;
 use crate::event::Event;
-use crate::fence::is_pair;
+use crate::fence::{is_pair, outgrows_pair};
 use crate::lease::Voters;
 use crate::lease::voter::Voter;
 use crate::supervisor::context::Context;
@@ -148,6 +148,22 @@ impl Peers {
             || self.connected().any(|peer| peer.is_proven && peer.node == node && peer.voters == voters.digest())
     }
 
+    /// Two nodes count here, the file has more, and it is not known that the other one has them.
+    pub(crate) fn waits_for_the_other(&self) -> bool {
+        self.voter
+            .as_ref()
+            .is_some_and(|voter| voter.unproven().is_some_and(|goal| outgrows_pair(voter.voters(), goal)))
+    }
+
+    /// Why two nodes cannot become these: the other one may go on alone as long as its file has two.
+    fn why_stay_two(&self, now: &Voters, goal: &Voters) -> Option<String> {
+        let other =
+            now.iter().find(|node| outgrows_pair(now, goal) && goal.contains(node) && !self.has_file(node, goal))?;
+        Some(alloc::format!(
+            "its nodes were {now} and are {goal} in the file here, which {other} is not known to have: copy it there, and type there: hastmonctl reload"
+        ))
+    }
+
     /// How many of these voters are known to have them in force.
     fn in_force_at(&self, voters: &Voters, in_force: &[(String, u64)]) -> usize {
         let has_them = |(node, digest): &(&str, u64)| voters.contains(node) && *digest == voters.digest();
@@ -171,7 +187,8 @@ impl Peers {
                 voter.voters()
             )
         };
-        let why_not = (have < needed).then(why_alone).or_else(|| self.why_not_step(voter.voters(), &next, in_force));
+        let why_not = (have < needed).then(why_alone).or_else(|| self.why_stay_two(voter.voters(), goal));
+        let why_not = why_not.or_else(|| self.why_not_step(voter.voters(), &next, in_force));
         let why_not = why_not.filter(|_| !is_in_force);
         let is_as_a_reload = self.why_no_majority_then(voter.voters(), goal, in_force).is_none()
             && self.why_not_step(voter.voters(), goal, in_force).is_none();

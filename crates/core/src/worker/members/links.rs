@@ -76,6 +76,8 @@ impl Members {
         if !is_known || is_taken {
             let why = if is_taken {
                 format!("it says that it is {node}, as another remote does")
+            } else if node != self.claim.me() && base.resource.node_at(&member.address) == Some(&node) {
+                format!("{node} does not vote yet: the nodes of before count until enough of them have the new file")
             } else {
                 format!("it says that it is {node}, which has no section in the resource here, or is this node")
             };
