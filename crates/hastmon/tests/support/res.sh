@@ -27,7 +27,7 @@ case $event in
 start)
     alive && exit 0
     # One that is cut short from here on is on record as up, and may have started nothing.
-    echo 2>/dev/null >"$dir/begun.$name"
+    echo 2>/dev/null >"$lab/begun.$node.$name"
     log up "$name"
     if [ "$kind" = file ]; then
         : >"$run"
@@ -37,19 +37,19 @@ start)
         (read -r self _ </proc/self/stat && echo "$self" 1<>"$run" && exec setsid sleep 100000) </dev/null >/dev/null 2>&1 &
         echo $! 1<>"$run"
     fi
-    true 2>/dev/null >"$dir/begun.$name"
+    true 2>/dev/null >"$lab/begun.$node.$name"
     ;;
 status)
     alive && exit 0
     exit 1
     ;;
 stop | kill)
-    alive || [ -s "$dir/begun.$name" ] || exit 0
+    alive || [ -s "$lab/begun.$node.$name" ] || exit 0
     if [ "$kind" = process ] && alive; then
         kill -9 "$pid"
         while alive; do sleep 0.01; done
     fi
-    rm -f "$run" "$dir/begun.$name"
+    rm -f "$run" "$lab/begun.$node.$name"
     log down "$name"
     ;;
 esac
