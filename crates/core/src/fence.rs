@@ -236,8 +236,8 @@ pub(crate) fn is_pair(nodes: usize) -> bool {
 }
 
 /// Two nodes are to become more.
-pub(crate) fn outgrows_pair(before: &Voters, next: &Voters) -> bool {
-    is_pair(before.len()) && next.len() > before.len()
+pub(crate) fn outgrows_pair(before: usize, next: usize) -> bool {
+    is_pair(before) && next > before
 }
 
 /// Two nodes, of which one can have the other turned off.

@@ -58,6 +58,7 @@ use sha2::{Digest as _, Sha256};
 
 use self::rules::{Rule, is_off};
 use crate::config::Resource;
+use crate::fitness::LEAVING;
 use crate::time::{Duration, Instant, Told};
 
 /// How much two clocks may differ in speed, in per cent. Quartz is a thousand times better; a guest whose clock is dragged along is not.
@@ -317,7 +318,7 @@ impl fmt::Display for Refusal {
             Self::Stale => f.write_str("it has seen a higher epoch"),
             Self::Voters { ours } => write!(f, "its configuration has other nodes for the resource: {ours}"),
             Self::NotRecorded => f.write_str("it cannot write its vote to disk"),
-            Self::Leaving => f.write_str("it is being stopped"),
+            Self::Leaving => f.write_str(LEAVING),
         }?;
         match self.left() {
             Some(left) if !left.is_zero() => write!(f, " for another {}", Told(left)),

@@ -7,7 +7,7 @@ use super::notice::Freed;
 use super::{Context, Rests, Supervisor};
 use crate::daemon::action::Action;
 use crate::event::Event;
-use crate::fence::{Decision, View, is_fenced_pair, is_pair};
+use crate::fence::{Decision, View, is_fenced_pair, outgrows_pair};
 use crate::hooks::Exit;
 use crate::time::{Duration, Instant};
 use crate::types::Role;
@@ -24,7 +24,7 @@ impl Supervisor {
         // Of two nodes the other one may have nobody who speaks to this daemon. While the worker rests it is heard by the keeper.
         let is_deaf = self.latest.rests != Rests::No && is_fenced_pair(&self.settings);
         // It may have said that it has a third node in its file, and then does not go on alone.
-        let is_outgrown = self.voters_in_force().is_some_and(|now| is_pair(now.len()) && self.settings.nodes.len() > 2);
+        let is_outgrown = self.voters_in_force().is_some_and(|now| outgrows_pair(now.len(), self.settings.nodes.len()));
         is_free
             && !is_outgrown
             && !is_deaf

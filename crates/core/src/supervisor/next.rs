@@ -15,7 +15,7 @@ pub(super) struct Next {
     pub(super) force: bool,
     /// A node whose vote the primary has had though it is away.
     pub(super) stood_for: Option<String>,
-    /// The voters by which the primary of the daemon before holds its lease, while those of the file may not come into force.
+    /// The voters by which the primary holds its lease, while those of the file may not come into force (`inherited.rs`).
     pub(super) voters: Option<Voters>,
     /// The highest epoch that the workers have heard of.
     pub(super) highest: u64,

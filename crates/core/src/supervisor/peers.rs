@@ -221,7 +221,7 @@ impl Peers {
         if let Some(voter) = &mut self.voter {
             voter.note_epoch(highest);
             let voters = Voters::of(settings);
-            if is_fenced_pair(before) && outgrows_pair(voter.voters(), &voters) {
+            if is_fenced_pair(before) && outgrows_pair(voter.voters().len(), voters.len()) {
                 voter.propose(voters);
             } else {
                 voter.reconfigure(now, voters);

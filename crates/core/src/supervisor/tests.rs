@@ -4,6 +4,7 @@ use super::ends::RESTART_PAUSE;
 use super::*;
 use crate::daemon::Input;
 use crate::event::{GiveUp, StaysSecondary, WorkerNext};
+use crate::testing::lease::report_of;
 use crate::testing::{B, C, DaemonBench, RESOURCE, WATCHDOG, address, config, config_of, ms, s};
 use crate::time::Duration;
 use crate::types::State;
@@ -44,19 +45,7 @@ fn daemon_with(role: Role, settings: &str) -> DaemonBench {
 fn report(bench: &mut DaemonBench, state: State) {
     let id = bench.worker();
     let remotes = vec![RemoteReport::Connected(false); 2];
-    bench.give(Input::Worker(
-        id,
-        ToDaemon::Report(Box::new(Report {
-            state,
-            attempts: 0,
-            remotes,
-            ended: 0,
-            lease: None,
-            lateness: None,
-            statuses: Vec::new(),
-            failures: Vec::new(),
-        })),
-    ));
+    bench.give(Input::Worker(id, ToDaemon::Report(Box::new(Report { remotes, ..report_of(state, None) }))));
 }
 
 /// Reaches the role by way of another one.

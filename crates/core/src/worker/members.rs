@@ -499,7 +499,7 @@ impl Members {
 
     /// It counts two nodes, and says that its file has more: the other one may go by those from then on.
     fn tells_of_a_third(&self) -> bool {
-        self.new_voters.as_ref().is_some_and(|new| outgrows_pair(self.claim.voters(), new))
+        self.new_voters.as_ref().is_some_and(|new| outgrows_pair(self.claim.voters().len(), new.len()))
     }
 
     /// The daemon of this node ends, and it runs nothing. Of two nodes the other one counts on that: it goes on without this one's vote, and need not have it fenced.

@@ -11,6 +11,7 @@ use std::sync::OnceLock;
 use super::super::*;
 use crate::event::GiveUp;
 use crate::supervisor::MAX_HALF_OPEN;
+use crate::testing::lease::report_of;
 use crate::testing::{DaemonBench, config_of};
 use crate::time::Duration;
 use crate::types::{Role, State};
@@ -169,16 +170,7 @@ impl Fuzz {
                 let remotes = vec![RemoteReport::Connected(true)];
                 Input::Worker(
                     worker(at),
-                    ToDaemon::Report(Box::new(Report {
-                        state: State::ALL[state],
-                        attempts: 1,
-                        remotes,
-                        ended: 0,
-                        lease: None,
-                        lateness: None,
-                        statuses: Vec::new(),
-                        failures: Vec::new(),
-                    })),
+                    ToDaemon::Report(Box::new(Report { attempts: 1, remotes, ..report_of(State::ALL[state], None) })),
                 )
             }
             Step::PrimaryGone(at, link) => {

@@ -1,6 +1,7 @@
 //! What is answered to `status`.
 
 use super::*;
+use crate::testing::lease::report_of;
 
 fn report(bench: &mut DaemonBench, report: Report) {
     let id = bench.worker();
@@ -13,19 +14,7 @@ fn it_tells_what_is_configured_and_what_the_worker_says() {
     let id = bench.worker();
     bench.give(Input::WorkerStarted(id, 4711));
     let remotes = vec![RemoteReport::Connected(true), RemoteReport::Connected(false)];
-    report(
-        &mut bench,
-        Report {
-            state: State::Run,
-            attempts: 2,
-            remotes,
-            ended: 0,
-            lease: None,
-            lateness: None,
-            statuses: Vec::new(),
-            failures: Vec::new(),
-        },
-    );
+    report(&mut bench, Report { attempts: 2, remotes, ..report_of(State::Run, None) });
     let conn = bench.control(&Request::Status { resources: names(&["all"]) });
     let Reply::Entries(entries) = status_of(&bench, conn) else { panic!() };
     let status = entries[0].outcome.clone().unwrap();
@@ -43,19 +32,7 @@ fn a_watchdog_tells_roles_states_and_its_own_complaints() {
     let mut bench = DaemonBench::new("role_on_start watchdog");
     let remotes =
         vec![RemoteReport::Polled(Some(Role::Primary), State::Run), RemoteReport::Polled(None, State::Unknown)];
-    report(
-        &mut bench,
-        Report {
-            state: State::Run,
-            attempts: 0,
-            remotes,
-            ended: 0,
-            lease: None,
-            lateness: None,
-            statuses: Vec::new(),
-            failures: Vec::new(),
-        },
-    );
+    report(&mut bench, Report { remotes, ..report_of(State::Run, None) });
     (0..7).for_each(|_| bench.give(Input::Worker(bench.worker(), ToDaemon::Complained)));
     let conn = bench.control(&Request::Status { resources: names(&[RESOURCE]) });
     let Reply::Entries(entries) = status_of(&bench, conn) else { panic!() };

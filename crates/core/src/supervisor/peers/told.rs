@@ -7,7 +7,6 @@ use alloc::vec::Vec;
 use super::Peers;
 use super::peer::{Peer, Word};
 use crate::config::{Resource, Shared};
-use crate::fitness::LEAVING;
 use crate::lease::voter::Voter;
 use crate::lease::{Refusal, with_drift};
 use crate::time::{Duration, Instant};
@@ -26,7 +25,7 @@ impl Peers {
             return Some(Refusal::NotRecorded.to_string());
         }
         if self.is_leaving {
-            return Some(LEAVING.to_string());
+            return Some(Refusal::Leaving.to_string());
         }
         let Some(voter) = &self.voter else { return Some("it has not read yet what it has promised".to_string()) };
         let bound = voter.bound(now).filter(|bound| bound.kept && bound.holder != self.me);

@@ -152,13 +152,15 @@ impl Peers {
     pub(crate) fn waits_for_the_other(&self) -> bool {
         self.voter
             .as_ref()
-            .is_some_and(|voter| voter.unproven().is_some_and(|goal| outgrows_pair(voter.voters(), goal)))
+            .is_some_and(|voter| voter.unproven().is_some_and(|goal| outgrows_pair(voter.voters().len(), goal.len())))
     }
 
     /// Why two nodes cannot become these: the other one may go on alone as long as its file has two.
     fn why_stay_two(&self, now: &Voters, goal: &Voters) -> Option<String> {
-        let other =
-            now.iter().find(|node| outgrows_pair(now, goal) && goal.contains(node) && !self.has_file(node, goal))?;
+        if !outgrows_pair(now.len(), goal.len()) {
+            return None;
+        }
+        let other = now.iter().find(|node| goal.contains(node) && !self.has_file(node, goal))?;
         Some(alloc::format!(
             "its nodes were {now} and are {goal} in the file here, which {other} is not known to have: copy it there, and type there: hastmonctl reload"
         ))

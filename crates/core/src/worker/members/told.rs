@@ -104,8 +104,12 @@ impl Members {
         may_run.max_by_key(|(_, role, state)| (*role, *state) == (Role::Primary, State::Run))
     }
 
+    fn named(&self, node: &str) -> Option<&Member> {
+        self.list.iter().find(|member| member.node.as_deref() == Some(node))
+    }
+
     fn heard_of(&self, node: &str) -> Option<&Heard> {
-        self.list.iter().find(|member| member.node.as_deref() == Some(node))?.heard.as_ref()
+        self.named(node)?.heard.as_ref()
     }
 
     /// Whether a node has answered over the connection that is in use.
@@ -150,8 +154,7 @@ impl Members {
 
     /// Whether a node has answered the last beat.
     pub(crate) fn has_answered(&self, node: &str) -> bool {
-        let member = self.list.iter().find(|member| member.node.as_deref() == Some(node));
-        member.is_some_and(|member| match (&member.link, &member.heard) {
+        self.named(node).is_some_and(|member| match (&member.link, &member.heard) {
             (Link::Up { seq, .. }, Some(heard)) => heard.seq == *seq,
             _ => false,
         })
