@@ -30,8 +30,9 @@ use crate::time::{Duration, Instant, next_beat};
 use crate::wire::trunk::Sessions;
 use crate::worker::order::Order;
 
-/// What is due within this part of a heartbeat is done at once: fewer and larger messages, and a process that stays at its work.
-const GROUP_PARTS: u32 = 8;
+/// What is due within this part of a heartbeat is done at once: fewer and larger messages, and a process that stays at its work. With groups twice as large,
+/// workers on a busy machine do not stay at rest.
+const GROUP_PARTS: u32 = 16;
 /// The same for what need not keep its place within the heartbeat: once, and then they are together.
 const STEP_PARTS: u32 = 2;
 /// A worker is asked for a sign of life after this time: nobody needs it before, because one that is to wake and does not is replaced.
