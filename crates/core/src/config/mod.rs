@@ -267,6 +267,12 @@ impl Resource {
         self.others.iter().find(|(known, _)| known == address).map(|(_, node)| node.as_str())
     }
 
+    /// The nodes that must not answer at any of the several ways of an address, because it is that of another one.
+    pub fn not_at(&self, address: &Address) -> Vec<String> {
+        let Some(meant) = self.node_at(address).filter(|_| !address.also.is_empty()) else { return Vec::new() };
+        self.nodes.iter().filter(|node| *node != meant).cloned().collect()
+    }
+
     /// What the resource calls this node, among its `nodes`: by its full name or else by its short one.
     pub fn own_name<'a>(&self, node: &'a str) -> &'a str {
         if self.nodes.iter().any(|name| name == node) { node } else { short_name(node) }

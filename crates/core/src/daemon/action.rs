@@ -2,6 +2,7 @@
 
 use alloc::boxed::Box;
 use alloc::string::String;
+use alloc::vec::Vec;
 
 use super::ids::{ConnId, TrunkId, WorkerId};
 use crate::config::{Address, Key, Program};
@@ -111,6 +112,8 @@ pub enum Action {
         id: TrunkId,
         /// Where to.
         address: Address,
+        /// Who must not answer there.
+        not_there: Vec<String>,
         /// What both sides must prove to have.
         key: Option<Key>,
         /// How long that may take.

@@ -84,7 +84,15 @@ impl Trunks {
             let (address, key, timeout) = (to.clone(), settings.key.clone(), settings.timeout);
             let greeting =
                 Greeting { version: VERSION.into(), node: me.into(), resource: settings.name.clone() }.encode();
-            cx.out.push(Action::OpenTrunk { id, address: address.clone(), key: key.clone(), timeout, greeting });
+            let not_there = settings.not_at(to);
+            cx.out.push(Action::OpenTrunk {
+                id,
+                address: address.clone(),
+                not_there,
+                key: key.clone(),
+                timeout,
+                greeting,
+            });
             self.all.insert(id, Trunk { address, key, patience: silence_limit(settings), state: State::Opening });
         }
         None

@@ -346,8 +346,8 @@ impl Shell {
                 Action::Order { id, order } => self.workers.order(id, order),
                 Action::Carry { id, lease, wake_at } => self.workers.carry(id, lease, wake_at),
                 Action::KillWorker(id) => self.workers.kill(id),
-                Action::OpenTrunk { id, address, key, timeout, greeting } => {
-                    self.trunks.open(id, address, key, timeout, greeting);
+                Action::OpenTrunk { id, address, not_there, key, timeout, greeting } => {
+                    self.trunks.open(id, (address, not_there), key, timeout, greeting);
                 }
                 Action::SayOnTrunk { id, message } => {
                     if self.trunks.say(id, message) {

@@ -39,12 +39,19 @@ impl Trunks {
     }
 
     /// Opens a trunk with this greeting, and keeps it.
-    pub(super) fn open(&mut self, id: TrunkId, address: Address, key: Option<Key>, timeout: Duration, greeting: List) {
+    pub(super) fn open(
+        &mut self,
+        id: TrunkId,
+        (address, not_there): (Address, Vec<String>),
+        key: Option<Key>,
+        timeout: Duration,
+        greeting: List,
+    ) {
         let (outbox, unsent) = outbox(MAX_UNSENT);
         let (dialer, news) = (self.dialer.clone(), self.news.clone());
         let task = tokio::task::spawn_local(async move {
             let place = address.to_string();
-            let why = match Box::new(Call { dialer, address, key, hello: greeting, timeout }).open().await {
+            let why = match Box::new(Call { dialer, address, not_there, key, hello: greeting, timeout }).open().await {
                 Ok((line, _)) => {
                     let _ = news.send(News::Input(Input::TrunkUp(id))).await;
                     let hear = async |heard| {

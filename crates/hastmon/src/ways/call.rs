@@ -25,6 +25,11 @@ pub(crate) enum CallError {
     Session(#[from] SessionError),
     #[error(transparent)]
     Net(#[from] NetError),
+    /// Its answers would be taken for those of the node that is meant, votes among them.
+    #[error(
+        "{0} answers at that address, which the file gives to another node: correct it on all nodes, and type there: hastmonctl reload"
+    )]
+    Another(String),
     /// No address works, each for its own reason or all for one.
     #[error("{0}")]
     Everywhere(String),
@@ -35,6 +40,8 @@ pub(crate) enum CallError {
 pub(crate) struct Call {
     pub(crate) dialer: Dialer,
     pub(crate) address: Address,
+    /// The nodes that are elsewhere, by the file.
+    pub(crate) not_there: Vec<String>,
     pub(crate) key: Option<Key>,
     pub(crate) hello: List,
     /// How long an attempt may take.
@@ -168,13 +175,24 @@ impl Calls {
         let number = u8::try_from(at).unwrap_or(u8::MAX);
         let hello = way::Way { link: self.number, number, joins }.add_to(self.call.hello.clone());
         let told = match self.call.try_at(address, hello).await {
-            Ok((session, answer)) => {
-                self.node.replace(answer.str("node").unwrap_or_default().to_string());
-                News::Joined(at, session, Box::new(answer))
-            }
+            Ok((session, answer)) => match self.note_node(answer.str("node").unwrap_or_default()) {
+                Ok(()) => News::Joined(at, session, Box::new(answer)),
+                Err(error) => News::NotReached(at, error),
+            },
             Err(error) => News::NotReached(at, error),
         };
         let _ = news.send(told).await;
+    }
+
+    /// All ways lead to one node. A daemon calls itself by the whole name of its host.
+    fn note_node(&self, name: &str) -> Result<(), CallError> {
+        let mut known = self.node.borrow_mut();
+        let is_it = |node: &String| node == name || name.split('.').next() == Some(node);
+        if self.call.not_there.iter().any(is_it) || !(known.is_empty() || *known == name) {
+            return Err(CallError::Another(name.to_string()));
+        }
+        name.clone_into(&mut known);
+        Ok(())
     }
 
     pub(super) fn way(&self, at: usize) -> Option<&Address> {

@@ -54,7 +54,14 @@ impl Node {
     fn call(&self, key: Option<Key>) -> Box<Call> {
         let hello = List::new().with_str("node", "a").with_str("resource", "web");
         let dialer = Dialer { source: None, own: Rc::default(), resolver: Resolver::new() };
-        Box::new(Call { dialer, address: self.address.clone(), key, hello, timeout: Duration::from_secs(2) })
+        Box::new(Call {
+            dialer,
+            address: self.address.clone(),
+            not_there: Vec::new(),
+            key,
+            hello,
+            timeout: Duration::from_secs(2),
+        })
     }
 
     fn set(&self, cable: usize, net: Net) {
@@ -295,7 +302,14 @@ async fn attempts(key: Option<Key>, refusal: Option<List>) -> Vec<usize> {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
     let address = listener.local_addr().unwrap().to_string().parse().unwrap();
     let dialer = Dialer { source: None, own: Rc::default(), resolver: Resolver::new() };
-    let call = Call { dialer, address, key, hello: List::new().with_str("resource", "web"), timeout: PATIENCE };
+    let call = Call {
+        dialer,
+        address,
+        not_there: Vec::new(),
+        key,
+        hello: List::new().with_str("resource", "web"),
+        timeout: PATIENCE,
+    };
     let mut counts = Vec::new();
     let serve = async {
         for _ in 0..5 {

@@ -266,6 +266,7 @@ struct Caller {
     called: Vec<Address>,
     dialer: Dialer,
     address: Address,
+    not_there: Vec<String>,
     resource: String,
     key: Option<Key>,
     timeout: Duration,
@@ -276,6 +277,7 @@ impl Caller {
         Self {
             called: resource.called.clone(),
             dialer: Dialer { own: literal(&resource.called), ..dialer.clone() },
+            not_there: resource.not_at(&address),
             address,
             resource: resource.name.clone(),
             key: resource.key.clone(),
@@ -285,10 +287,10 @@ impl Caller {
 
     /// Opens a link of protocol 1; says who is at its other end.
     fn call(self, hello: &Hello) -> impl Future<Output = Result<(Line, String), JoinError>> + use<> {
-        let Self { called, dialer, address, key, timeout, .. } = self;
+        let Self { called, dialer, address, not_there, key, timeout, .. } = self;
         let has_key = key.is_some();
         let hello = if has_key { tag::with_called(hello.encode(), &called) } else { hello.encode() };
-        let call = Box::new(Call { dialer, address, key, hello, timeout });
+        let call = Box::new(Call { dialer, address, not_there, key, hello, timeout });
         async move {
             let (line, answer) = call.open().await.map_err(|error| match error {
                 CallError::HungUp { from } => JoinError::HungUp { from, called, has_key },

@@ -143,3 +143,22 @@ fn a_second_network_is_added_and_removed_by_reloads_without_an_interruption() {
     }
     assert_eq!((lab.count("a", "start res"), lab.count("b", "start res")), (1, 0));
 }
+
+/// The answers of one would be taken for those of the other, and its vote counted twice.
+#[test]
+fn second_addresses_that_are_mixed_up_in_the_file_are_named_and_not_used() {
+    let Some(lab) = Plan::new(&NODES).lease().hosts() else { return };
+    lab.hosts().add_network(SECOND);
+    let (of_b, of_w) = (format!(" {}\n", second(&lab, "b")), format!(" {}\n", second(&lab, "w")));
+    lab.write_config(&config(&lab, "1s", true).replace(&of_b, "@").replace(&of_w, &of_b).replace('@', &of_w));
+    lab.start_all();
+    lab.wait_runs("a");
+    wait_for("a says who answers where", || {
+        let told = lost(&lab, "a");
+        told.contains("w answers at that address") && told.contains("b answers at that address")
+    });
+    wait_for("a has all votes", || lab.res("a").says("lease").contains("3 of 3 votes"));
+    let before = harm(&lab, "a");
+    stays(LONG_ENOUGH, "the first network carries all", || lab.res("a").says("lease").contains("3 of 3 votes"));
+    assert_eq!(harm(&lab, "a"), before);
+}
