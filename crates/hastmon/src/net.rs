@@ -292,6 +292,7 @@ impl Dialer {
     async fn connect_to(&self, address: SocketAddr) -> io::Result<TcpStream> {
         let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
         if let Some(source) = self.source.filter(|source| source.is_ipv4() == address.is_ipv4()) {
+            may_call_from(source, address.ip())?;
             socket.bind(SocketAddr::new(source, 0))?;
         } else if let Some(known) = self.known_source(address.ip()) {
             // Behind a translator of addresses it is none of this host.
@@ -309,6 +310,15 @@ impl Dialer {
         let chosen = if self.own.is_empty() { None } else { source_to(to).ok() }?;
         nearest(&self.own, chosen).filter(|_| !self.own.contains(&chosen))
     }
+}
+
+/// The system would only say: "Invalid argument".
+fn may_call_from(source: IpAddr, to: IpAddr) -> io::Result<()> {
+    if source.is_loopback() && !to.is_loopback() && source_to(to).is_ok_and(|own| own != to) {
+        let why = format!("no other host can be called from {source}, the address of `listen` here: leave that out");
+        return Err(io::Error::other(why));
+    }
+    Ok(())
 }
 
 /// The one that has most leading bits in common with `to`.

@@ -8,6 +8,7 @@ use std::process::Command;
 use tempfile::TempDir;
 
 use crate::support::lab::{Output, Plan, hastmonctl, run};
+use crate::support::time::wait_for;
 
 const CONFIG: i32 = 78;
 const EXAMPLE: &str = include_str!("../../../../examples/hastmon.conf");
@@ -143,6 +144,21 @@ fn an_address_that_the_others_do_not_expect_is_found_before_the_start() {
     let output = check();
     let expected = format!("from {second}, and the other nodes know it as {}", lab.ip("a"));
     assert!(output.stdout.contains(&expected), "{output:?}");
+    // By a name that stands for a loopback address on this host alone, as Debian has its own.
+    let by_name = fs::read_to_string(lab.config()).unwrap().replace(&format!("//{}", lab.ip("a")), "//localhost");
+    lab.write_config(&by_name);
+    let output = check();
+    assert!(output.stdout.contains("res:") && !output.stdout.contains("Set `listen"), "{output:?}");
+}
+
+#[test]
+fn a_daemon_that_listens_on_a_loopback_address_says_why_it_reaches_nobody() {
+    let Some(lab) = Plan::new(&["a", "b", "w"]).lease().hosts() else { return };
+    let listens = format!("listen tcp4://{}", lab.listens("a"));
+    lab.write_config(&lab.standard_config().replacen(&listens, "listen 127.0.1.1", 1));
+    lab.start("a");
+    lab.role("a", "secondary");
+    wait_for("a says why", || lab.ctl("a", &["status"]).stdout.contains("from 127.0.1.1, the address of `listen`"));
 }
 
 #[test]

@@ -135,7 +135,9 @@ pub(super) fn look_at_calls(
         let source = bound.unwrap_or(source).to_string();
         let is_known =
             own_ips.contains(&source) || nodes.iter().any(|node| node.name != own && node.knows.contains(&source));
-        let Some(known_as) = known_as.filter(|_| !is_known) else { continue };
+        // Many a host has its own name at a loopback address: what the others find for that name is not known here.
+        let is_local = |known_as: &str| known_as.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
+        let Some(known_as) = known_as.filter(|known_as| !is_known && !is_local(known_as)) else { continue };
         let is_ours = |ip: IpAddr| {
             !try_to_bind(SocketAddr::new(ip, 0)).is_err_and(|error| error.kind() == io::ErrorKind::AddrNotAvailable)
         };
