@@ -1,6 +1,6 @@
 //! A worker that stands still: decides when its silence is told, and when it is killed so that another one renews its lease, or can take over.
 
-use super::{Context, Process, Rests, Supervisor};
+use super::{Context, Latest, Process, Rests, Supervisor};
 use crate::daemon::action::Action;
 use crate::daemon::ids::WorkerId;
 use crate::event::{Event, WorkerFault};
@@ -100,9 +100,19 @@ impl Supervisor {
         let (silence, end) = match self.latest.rests {
             Rests::Sleeps if early >= MIN_REPLACE / 2 => (None, end.map(|until| until - early)),
             Rests::Sleeps => (None, end.map(|until| until + grace)),
-            Rests::No | Rests::Asked => (Some(self.latest.replace_at), end.map(|until| until + grace)),
+            // Its last word may be much younger than its last renewal.
+            Rests::No | Rests::Asked => {
+                let in_time = |until: Instant| (until - early).max(self.word_is_overdue_at()).min(until + grace);
+                (Some(self.latest.replace_at), end.map(in_time))
+            }
         };
         end.into_iter().chain(silence).min().filter(|_| holds)
+    }
+
+    /// A primary's worker speaks at each heartbeat, and at once when it is woken or asked.
+    fn word_is_overdue_at(&self) -> Instant {
+        let Latest { heard, spoke, .. } = self.latest;
+        (heard + MIN_REPLACE).max(spoke + self.settings.heartbeat_interval * 3 / 2)
     }
 
     pub(super) fn note_alive(&mut self, now: Instant) {
