@@ -64,6 +64,7 @@ impl Supervisor {
         }
         self.on_primary_gone(cx.now, None);
         self.note_what_is_left(&exit);
+        self.mind_hand_over_cut_short(cx, &exit);
         if self.running().is_some() && !matches!(exit, WorkerExit::NotStarted(_)) {
             self.turn.end();
         }

@@ -2,7 +2,7 @@
 
 use alloc::string::{String, ToString};
 
-use super::{Context, Process, Supervisor, standby};
+use super::{Context, Process, Supervisor, WorkerExit, standby};
 use crate::daemon::action::Action;
 use crate::daemon::ids::ConnId;
 use crate::supervisor::switchover::Switchover;
@@ -10,6 +10,7 @@ use crate::time::Instant;
 use crate::types::Role;
 use crate::wire::reply::SwitchoverReply;
 use crate::worker::order::Order;
+use crate::worker::report::Farewell;
 
 impl Supervisor {
     /// An operator wants the resource on another node, or on this one; answered when it is there, or why it is not.
@@ -103,6 +104,20 @@ impl Supervisor {
             self.peers.refuse_fetch(conn, why);
         } else if let Some(switchover) = self.switchover.take() {
             cx.out.push(switchover.refused(why));
+        }
+    }
+
+    /// A primary's worker has ended. If it was to hand over and has not, nobody else will.
+    pub(super) fn mind_hand_over_cut_short(&mut self, cx: &mut Context<'_>, exit: &WorkerExit) {
+        let has_handed_over = matches!(exit, WorkerExit::Farewell(Farewell::HandedOver(_))) && self.is_settled();
+        let is_from_here = |switchover: &Switchover| switchover.from().is_none() && switchover.to().is_none();
+        let is_asked = self.wanted_by.is_some() || self.switchover.as_ref().is_some_and(is_from_here);
+        if self.latest.acts_as_primary && is_asked && !has_handed_over {
+            let (me, name) = (self.peers.me(), &self.settings.name);
+            let why = alloc::format!(
+                "the worker on {me} has ended in the midst of it. See where it runs: hastmonctl explain {name}"
+            );
+            self.on_hand_over_refused(cx, why);
         }
     }
 
