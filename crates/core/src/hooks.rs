@@ -203,6 +203,11 @@ impl Outcome {
         self.is_success() || matches!((hook, self), (Hook::Status, Self::Ended(Exit::Code(1))))
     }
 
+    /// It has not ended by itself in time.
+    pub const fn hangs(&self) -> bool {
+        matches!(self, Self::TimedOut(_) | Self::Unkillable)
+    }
+
     /// The script was not even asked: that says nothing of the resource.
     pub const fn is_unasked(&self) -> bool {
         matches!(self, Self::Ended(Exit::NotStarted(_)))
@@ -310,6 +315,11 @@ impl HookQueue {
     /// Nothing runs and nothing waits.
     pub fn is_idle(&self) -> bool {
         self.running.is_none() && self.waiting.is_empty()
+    }
+
+    /// The hook of the call that runs.
+    pub fn running_hook(&self) -> Option<Hook> {
+        self.running.as_ref().map(|running| running.call.hook)
     }
 
     /// The call that runs.

@@ -63,6 +63,9 @@ pub use to_daemon::ToDaemon;
 use waiting::Waits;
 use watch::Watch;
 
+/// Why a primary has not even asked `status`.
+const ROLE_LASTS: &str = "the script has not ended for the event `role`, which may take until hook_timeout";
+
 /// The role machine and what the roles share.
 #[derive(Debug)]
 pub struct Worker {
@@ -448,7 +451,10 @@ impl Worker {
             && lease.waits.is_none()
         {
             // It has the lease, and something else keeps it from starting.
-            lease.waits = primary.waits_for().map(ToString::to_string);
+            let is_slow =
+                self.members.as_deref().is_some_and(|members| now.since(members.began()) >= self.base.heartbeat());
+            let is_told = is_slow && matches!(self.base.guardian.hooks().running_hook(), Some(Hook::Role { .. }));
+            lease.waits = primary.waits_for().or(is_told.then_some(ROLE_LASTS)).map(ToString::to_string);
         }
         let lateness = self.base.lateness.worst(now, self.base.heartbeat());
         let (state, attempts, statuses) = (self.base.state, self.base.attempts, Vec::new());

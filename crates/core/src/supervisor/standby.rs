@@ -9,6 +9,7 @@ use alloc::vec::Vec;
 use super::Supervisor;
 use crate::config::Resource;
 use crate::event::{GiveUp, RoleReason};
+use crate::failures::Failure;
 use crate::fence::{is_fenced_pair, keeps_votes};
 use crate::fitness::{NOT_READY, Unfit};
 use crate::lease::Refusal;
@@ -89,7 +90,9 @@ pub(crate) fn standby(now: Instant, supervisor: &Supervisor) -> Option<Standby> 
     if supervisor.stuck_for(now).is_some() {
         return Some(Standby::Cannot("its worker says nothing".to_string()));
     }
-    if let Some(failure) = supervisor.failures(now).find(|failure| failure.outcome.is_unasked()) {
+    let is_broken =
+        |failure: &&Failure| failure.outcome.is_unasked() || (failure.is_of_status() && failure.outcome.hangs());
+    if let Some(failure) = supervisor.failures(now).find(is_broken) {
         return Some(Standby::Cannot(format!("its script does not work: {failure}")));
     }
     if let Some(why) = supervisor.why_faulty() {

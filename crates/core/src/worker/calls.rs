@@ -111,7 +111,8 @@ impl Base {
         if finished.hook == Hook::Status {
             let answer = Some(answer_of(&finished.outcome)).filter(|answer| *answer != State::Unknown);
             let later = self.spacing.note(now, finished.took, answer, self.heartbeat());
-            self.lateness.note(now, Some(now - later));
+            // One that hangs is told of as such, and says nothing of the machine.
+            self.lateness.note(now, Some(now - later).filter(|_| !finished.outcome.hangs()));
         }
     }
 

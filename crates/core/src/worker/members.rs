@@ -180,6 +180,11 @@ impl Members {
         members
     }
 
+    /// When this worker began.
+    pub(crate) const fn began(&self) -> Instant {
+        self.began
+    }
+
     pub(crate) fn take_news(&mut self) -> Vec<News> {
         core::mem::take(&mut self.news)
     }

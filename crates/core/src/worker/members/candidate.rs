@@ -10,6 +10,7 @@ use crate::lease::claim::Outcome;
 use crate::lease::{Grant, Refusal, Verdict};
 use crate::time::{Duration, Instant};
 use crate::types::Role;
+use crate::wire::peer::Heard;
 use crate::worker::base::Base;
 use crate::worker::to_daemon::ToDaemon;
 
@@ -57,12 +58,15 @@ impl Members {
         }
     }
 
-    /// How many others are better candidates, as far as this node knows.
+    /// How many others are better candidates, as far as this node knows. One whose script gives no answer comes last.
     fn rank(&self, base: &Base) -> u32 {
-        let ours = (base.resource.priority, self.claim.me());
+        let is_broken = base.last_status.as_ref().is_some_and(|status| status.hangs() || status.is_unasked());
+        let ours = (is_broken, base.resource.priority, self.claim.me());
         let is_better = |member: &&Member| {
             let node = member.node.as_deref().unwrap_or_default();
-            member.heard.as_ref().is_some_and(|heard| heard.role == Role::Secondary && (heard.priority, node) < ours)
+            let theirs =
+                |heard: &Heard| (heard.unfit.script.is_some() && heard.unfit.takeover.is_some(), heard.priority, node);
+            member.heard.as_ref().is_some_and(|heard| heard.role == Role::Secondary && theirs(heard) < ours)
         };
         u32::try_from(self.list.iter().filter(is_better).count()).unwrap_or(u32::MAX)
     }
