@@ -3,9 +3,8 @@
 use alloc::string::{String, ToString};
 
 use super::notice::Freed;
-use super::{Context, Process, Supervisor, standby};
+use super::{Context, Supervisor, standby};
 use crate::config::Address;
-use crate::daemon::action::Action;
 use crate::daemon::ids::{ConnId, WorkerId};
 use crate::event::RoleReason;
 use crate::lease::record::{NotFound, Record};
@@ -188,20 +187,22 @@ impl Supervisor {
             self.yielded.hear(node);
         }
         self.gave_away &= state != State::Run;
-        let Process::Running(id) = self.worker else { return };
         match self.role {
-            Role::Secondary if self.primary != Some(conn) && holds => {
-                self.primary = Some(conn);
-                self.complaints.clear();
-                let from = self.peers.address(conn).map_or_else(|| node.to_string(), ToString::to_string);
-                cx.out.push(Action::Order { id, order: Order::ServedBy(Some(from)) });
-            }
+            _ if self.running().is_none() => {}
+            Role::Secondary if self.primary != Some(conn) && holds => self.serve(cx, conn),
             Role::Watchdog if state == State::Run => self.watch_primary(cx),
             Role::Primary if !holds && self.peers.expects_the_lease(conn) => {
                 self.yield_to(cx, node.to_string(), priority);
             }
             Role::Init | Role::Primary | Role::Secondary | Role::Watchdog => {}
         }
+    }
+
+    /// This is the primary that this node stands by for.
+    fn serve(&mut self, cx: &mut Context<'_>, conn: ConnId) {
+        self.primary = Some(conn);
+        self.complaints.clear();
+        self.order(cx, Order::ServedBy(self.peers.address(conn).map(ToString::to_string)));
     }
 
     /// The worker asks for the vote of this node.
@@ -242,6 +243,10 @@ impl Supervisor {
         let Some(conn) = self.primary else { return };
         if self.peers.has_heard(cx.now, &self.settings, conn) {
             return;
+        }
+        // One that was back only to give up is not the only one.
+        if let Some(other) = self.peers.holder_heard(cx.now, &self.settings) {
+            return self.serve(cx, other);
         }
         self.primary = None;
         self.forget_early_complaints(cx.now);

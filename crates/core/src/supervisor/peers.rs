@@ -546,6 +546,11 @@ impl Peers {
         })
     }
 
+    /// The connection of any such primary.
+    pub(crate) fn holder_heard(&self, now: Instant, settings: &Resource) -> Option<ConnId> {
+        self.sessions.keys().copied().find(|conn| self.has_heard(now, settings, *conn))
+    }
+
     /// Whether a primary without the lease expects to get it from its holder without asking, as older nodes do; and can have it, as far as that is
     /// known here.
     pub(crate) fn expects_the_lease(&self, conn: ConnId) -> bool {

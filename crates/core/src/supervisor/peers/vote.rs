@@ -57,7 +57,9 @@ impl Peers {
         let starts = |peer: &&Peer| peer.runs() || (peer.is_holder && peer.state == State::Starting);
         let minds = |peer: &&Peer| peer.node != ask.node && starts(peer) && peer.is_current(cx.now, settings);
         let is_new = ask.kind != Kind::Renew;
-        let runs_on = is_new.then(|| self.connected().find(minds).map(|peer| peer.node.clone())).flatten();
+        let runs_here = here.is_forced && matches!(here.state, State::Run | State::Starting) && ask.node != self.me;
+        let runs_on = self.connected().find(minds).map(|peer| &peer.node).or(runs_here.then_some(&self.me));
+        let runs_on = runs_on.filter(|_| is_new).cloned();
         let (verdict, record, afterwards) = match &mut self.voter {
             // The record is being read.
             None => refuse(0, Refusal::Waits { left: settings.heartbeat_interval }),
