@@ -7,6 +7,7 @@ use alloc::string::String;
 use super::record::Record;
 use super::rules::{Rule, is_off};
 use super::{Ask, FOR_EVER, Kind, Refusal, Release, Verdict, Voters, with_drift};
+use crate::fence::is_pair;
 use crate::time::{Duration, Instant};
 
 /// The vote of this node.
@@ -287,6 +288,11 @@ impl Voter {
         self.paused = is_paused.then_some(hold);
     }
 
+    /// Whether it has no record, and waits for the end of a pause.
+    pub const fn waits_for_a_pause(&self) -> bool {
+        self.waits_until.is_some() && self.paused.is_some()
+    }
+
     /// Who has the vote.
     pub fn bound(&self, now: Instant) -> Option<Bound<'_>> {
         let vote = self.vote.as_ref().filter(|vote| vote.binds(now))?;
@@ -460,6 +466,10 @@ impl Voter {
         }
         if ask.kind == Kind::Renew {
             self.lost_at = None;
+            // Of two nodes the holder has its own vote, too. Whatever was promised here, nobody wins a lease beside it.
+            if is_pair(self.configured().len()) && ask.voters == self.configured().digest() {
+                self.waits_until = None;
+            }
             return Ok(());
         }
         // A node that comes back after an outage has not lost its vote for itself.

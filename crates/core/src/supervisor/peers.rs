@@ -205,9 +205,7 @@ impl Peers {
             self.fence.listen_anew(now);
         }
         self.pause = pause;
-        if let Some(voter) = &mut self.voter {
-            voter.pause(now, self.pause.is_paused(), terms(settings).hold());
-        }
+        self.mind_lost_vote(now, settings);
     }
 
     /// Whether this node is leaving, from now on. A free vote is not given then: nobody could count on it for longer than a moment, and after the

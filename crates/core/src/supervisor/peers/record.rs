@@ -12,7 +12,7 @@ use crate::lease::rules::{Rule, is_off};
 use crate::lease::voter::Voter;
 use crate::lease::{Refusal, Verdict, Voters, with_drift};
 use crate::supervisor::context::Context;
-use crate::time::Duration;
+use crate::time::{Duration, Instant};
 use crate::timing::terms;
 
 /// A record that could not be read is looked for again after this time: each look may keep a thread waiting for the disk.
@@ -53,7 +53,21 @@ impl Peers {
         if self.no_votes.take().is_some() {
             cx.event(settings, Event::VotesAgain);
         }
-        self.set_pause(cx.now, settings, self.pause.clone());
+        self.mind_lost_vote(cx.now, settings);
+    }
+
+    /// A record that is lost may have been of a vote that a pause has kept. What runs by it does so until its node knows that the pause is over.
+    pub(super) fn mind_lost_vote(&mut self, now: Instant, settings: &Resource) {
+        let is_paused = self.pause.is_paused() || self.may_still_be_paused(now).is_some();
+        self.voter.iter_mut().for_each(|voter| voter.pause(now, is_paused, terms(settings).hold()));
+    }
+
+    /// A node that has not heard of the end of a pause in which this one had no record, unless another one is known to hold the lease.
+    pub(super) fn may_still_be_paused(&self, now: Instant) -> Option<&str> {
+        let voter = self.voter.as_ref().filter(|voter| voter.waits_for_a_pause() && !self.pause.is_paused())?;
+        let knows = |node: &&str| *node == self.me || self.know_of_pause().any(|known| known == *node);
+        let is_held = voter.bound(now).is_some_and(|bound| bound.holds);
+        voter.configured().iter().find(|node| !knows(node)).filter(|_| !is_held)
     }
 
     pub(super) fn record(&mut self, cx: &mut Context<'_>, settings: &Resource, record: Record) -> u64 {
@@ -105,6 +119,7 @@ impl Peers {
         if self.find_again.take_if(|at| cx.now >= *at).is_some() {
             cx.out.push(Action::FindRecord(settings.name.clone()));
         }
+        self.mind_lost_vote(cx.now, settings);
         self.voter.iter_mut().for_each(|voter| voter.on_timer(cx.now));
         if let Some(record) = self.voter.as_ref().and_then(|voter| voter.unrecorded(cx.now))
             && cx.now >= self.write_again

@@ -28,6 +28,13 @@ impl Peers {
             return Some(Refusal::Leaving.to_string());
         }
         let Some(voter) = &self.voter else { return Some("it has not read yet what it has promised".to_string()) };
+        if let Some(node) = self.may_still_be_paused(now) {
+            return Some(alloc::format!(
+                "it has no record of its votes, and what was paused may still run on {node}: start hastmon there. If {node} is off for certain, restart \
+                 hastmon on {}",
+                self.me
+            ));
+        }
         let bound = voter.bound(now).filter(|bound| bound.kept && bound.holder != self.me);
         let kept = bound.map(|bound| Refusal::Kept { holder: bound.holder.to_string() });
         // Who renews has the vote all the same, and for longer than that wait.
