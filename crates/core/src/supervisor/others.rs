@@ -59,7 +59,7 @@ impl Supervisor {
 
     /// Why the nodes of this resource cannot change now; `None`: they can.
     pub(crate) fn why_not_change_nodes(&self, new: &Voters) -> Option<String> {
-        self.peers.why_not_change(new, self.lease_report().map_or(&[], |lease| &lease.in_force))
+        self.peers.why_not_change(new, self.lease_report())
     }
 
     /// The epoch of the lease: of the one that is held here, or the highest that this node has voted for.

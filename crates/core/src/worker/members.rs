@@ -289,7 +289,8 @@ impl Members {
 
     /// Those that are not connected, by their places; but no friend that may be no node, when all nodes are there.
     fn missing(&self) -> impl Iterator<Item = usize> {
-        let is_complete = self.list.iter().filter(|member| member.is_up()).count() + 1 >= self.claim.voters().len();
+        let nodes = self.claim.voters().len().max(self.new_voters.as_ref().map_or(0, Voters::len));
+        let is_complete = self.list.iter().filter(|member| member.is_up()).count() + 1 >= nodes;
         let down = self.list.iter().enumerate().filter(|(_, member)| !member.is_up());
         down.filter(move |(_, member)| !(is_complete && member.may_be_none())).map(|(at, _)| at)
     }

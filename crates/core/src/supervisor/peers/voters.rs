@@ -13,6 +13,14 @@ use crate::supervisor::context::Context;
 use crate::wire::peer::Hello;
 use crate::worker::report::LeaseReport;
 
+/// Why one of two nodes cannot become the only one.
+fn why_not_alone(now: &Voters, new: &Voters, other: &str) -> String {
+    alloc::format!(
+        "its nodes are {now} and would be {new}, but {other} has not been seen to end, and could go on alone as well. Next: stop hastmon on {other} while \
+         it is in reach, and try again. If {other} is gone for good: hastmon(8), the end of \"Changing the nodes\""
+    )
+}
+
 impl Peers {
     /// Tells once of each node whose configuration has other voters.
     pub(super) fn tell_voters(&mut self, cx: &mut Context<'_>, settings: &Resource, hello: &Hello, here: &Voters) {
@@ -28,10 +36,22 @@ impl Peers {
     /// Why the nodes of the resource cannot change to `new` now; `None`: they can. Any majority of neighbouring sets has a node in common with any
     /// majority of the other, but for sets two steps apart that is not so.
     ///
-    /// `in_force`: what other nodes have in force, as the worker has heard. What they have configured alone does not count: as long as their
-    /// vote is bound, they go by the voters of before.
-    pub(crate) fn why_not_change(&self, new: &Voters, in_force: &[(String, u64)]) -> Option<String> {
+    /// `lease` says what other nodes have in force. What they have configured alone does not count: as long as their vote is bound, they go by the voters
+    /// of before.
+    pub(crate) fn why_not_change(&self, new: &Voters, lease: Option<&LeaseReport>) -> Option<String> {
         let now = self.voters_before(new)?;
+        if let Some(other) = self.left_out_of_two(now, new) {
+            let is_off =
+                self.is_off(other, now) && lease.is_some_and(|lease| lease.stands_for.as_deref() == Some(other));
+            return (!is_off).then(|| why_not_alone(now, new, other));
+        }
+        if let Some((holder, _)) = self.kept_for().filter(|(node, kept)| *kept > 0 && !new.contains(node)) {
+            return Some(alloc::format!(
+                "it is paused on {holder}, which the file does not have, and the votes would be kept for {holder} for ever. Next: hastmonctl resume, then \
+                 move it away (hastmonctl switchover), and try again"
+            ));
+        }
+        let in_force = lease.map_or(&[][..], |lease| &lease.in_force);
         if let Some(why) = self.why_no_majority_then(now, new, in_force) {
             return Some(why);
         }
@@ -40,7 +60,8 @@ impl Peers {
         let off = self.fence.off().filter(|off| is_pair(now.len()) && now.contains(off));
         let next = if let Some(off) = off {
             alloc::format!(
-                "start hastmon on {off}, or on a new host by that name: for that the nodes stay as they are, and a new address of {off} may be reloaded"
+                "start hastmon on {off}, or on a new host by that name: for that the nodes stay as they are, and a new address of {off} may be reloaded. \
+                 Or take {off} out of the file before you add another node"
             )
         } else if now.difference(new).len() > 1 {
             "a file with one of these changes alone, reloaded on all nodes; then the other".to_string()
@@ -48,6 +69,17 @@ impl Peers {
             self.before_a_change(now, new, in_force)
         };
         Some(alloc::format!("{why}. Next: {next}"))
+    }
+
+    /// The other one of two nodes, when this one is to be the only one.
+    fn left_out_of_two<'a>(&self, now: &'a Voters, new: &Voters) -> Option<&'a str> {
+        now.iter().find(|node| *node != self.me).filter(|_| is_pair(now.len()) && new.len() == 1)
+    }
+
+    /// Whether the daemon of the other one of two has ended, and with it all that it has heard of this node. The next one there gets no answer from here,
+    /// so it has nobody turned off, and takes no step of its own.
+    fn is_off(&self, other: &str, now: &Voters) -> bool {
+        self.fence.off() == Some(other) && self.voter.as_ref().is_some_and(|voter| voter.voters() == now)
     }
 
     /// The voters from which a change to `new` would begin; `None`: it is no change.
@@ -124,7 +156,9 @@ impl Peers {
             now.iter().partition(|node| self.is_known(node, (now, new), in_force));
         // Where there is no majority now, that is said.
         let is_lost = there.len() >= now.majority() && there.len() < new.majority();
-        (is_lost && new.len() > now.len() && !away.is_empty()).then(|| {
+        // Where another node goes by the new ones already, only this step makes a majority of them.
+        let is_begun = self.in_force_at(new, in_force) > 0;
+        (is_lost && !is_begun && new.len() > now.len() && !away.is_empty()).then(|| {
             let away = away.join(" and ");
             alloc::format!(
                 "its nodes are {now} and would be {new}: {} votes would be needed, and {} nodes are there. Next: start hastmon on {away}, or take {away} \
@@ -157,6 +191,12 @@ impl Peers {
 
     /// Why two nodes cannot become these: the other one may go on alone as long as its file has two.
     fn why_stay_two(&self, now: &Voters, goal: &Voters) -> Option<String> {
+        if let Some(other) = self.left_out_of_two(now, goal) {
+            return Some(alloc::format!(
+                "its nodes were {now} and are {goal} in the file here: of two hosts one is taken out by a reload alone. Put {other} back into the file, and \
+                 type: hastmonctl reload"
+            ));
+        }
         if !outgrows_pair(now.len(), goal.len()) {
             return None;
         }
@@ -197,7 +237,7 @@ impl Peers {
         match (why_not, &mut self.voter) {
             (None, Some(voter)) => {
                 voter.note_epoch(lease.highest);
-                if is_as_a_reload {
+                if is_in_force || is_as_a_reload {
                     voter.prove(cx.now);
                 } else {
                     voter.step(cx.now, next);

@@ -205,7 +205,8 @@ impl Member {
         // The end of this node's lease frees it.
         unfit.vote.take_if(|why| heard.bound.as_deref() == Some(me) && *why == Refusal::kept_for(me));
         unfit.vote = unfit.vote.or_else(|| Some(Refusal::kept_for(holder?)));
-        if needs.is_some_and(|ours| heard.counts_others_than(ours)) {
+        let refused = heard.verdict.as_ref().and_then(|verdict| verdict.refused.as_ref());
+        if needs.is_some_and(|ours| heard.counts_others_than(ours)) || matches!(refused, Some(Refusal::Voters { .. })) {
             unfit.vote = Some(OTHER_NODES.to_string());
         }
         (unfit != Unfit::default()).then(|| Some((self.node.clone()?, unfit))).flatten()

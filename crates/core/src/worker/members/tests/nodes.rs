@@ -138,6 +138,18 @@ fn one_node_grows_to_two_while_the_resource_runs() {
 }
 
 #[test]
+fn a_holder_calls_a_new_node_that_is_only_a_friend_in_its_file() {
+    let mut cluster = Cluster::of(Role::Primary, lease_config(&[], "", "").resources.remove(0), &["b"]);
+    cluster.wait(s(1));
+    let mut new = lease_config(&["b"], "", "").resources.remove(0);
+    new.friends = core::mem::take(&mut new.remotes);
+    cluster.peer("b").voters = Voters::of(&new).digest();
+    cluster.order(Order::Reconfigure(Box::new(new)));
+    cluster.wait(s(4));
+    assert_eq!((cluster.lease().voters, cluster.bench.state()), (2, State::Run));
+}
+
+#[test]
 fn a_node_without_the_lease_takes_new_voters_at_once() {
     let mut cluster = Cluster::new(Role::Secondary, &["b", "c"], "", "");
     let new = lease_config(&["b", "c", "d"], "", "").resources.remove(0);
