@@ -6,7 +6,7 @@ use alloc::string::{String, ToString as _};
 use alloc::vec::Vec;
 
 use crate::config::Program;
-use crate::lease::{Grant, Voters};
+use crate::lease::{Grant, Unasked, Voters};
 use crate::names::Names;
 use crate::pause::PauseRecord;
 use crate::time::{Duration, Instant};
@@ -40,22 +40,6 @@ pub struct Counted {
     pub voters: Vec<String>,
     /// Of two nodes the other one, where its vote need not be asked for.
     pub unasked: Option<Unasked>,
-}
-
-/// Why a primary has the vote of the only other node without asking.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Unasked {
-    /// That node was turned off, or has ended in order, and was not heard since.
-    Off(String),
-    /// It keeps its vote for this node until this one is off.
-    Keeps(String),
-}
-
-impl Unasked {
-    pub(crate) fn node(&self) -> &str {
-        let (Self::Off(node) | Self::Keeps(node)) = self;
-        node
-    }
 }
 
 /// The lease that a primary leaves to the next worker, which renews it: no new votes are needed, and no disk. It is left at the very end, by a worker
@@ -113,7 +97,7 @@ impl Assignment {
         let Some(part) = self.lease.as_mut().filter(|_| self.role == Role::Primary) else {
             return Succession::IsStopped;
         };
-        part.off = waiting.counts.unasked.as_ref().map(|other| other.node().to_string()).or(part.off.take());
+        part.unasked = waiting.counts.unasked.clone().or(part.unasked.take());
         if !is_same || part.must_stop {
             return Succession::IsStopped;
         }

@@ -31,7 +31,8 @@ pub(crate) fn worker(data: &[u8]) {
         seed: number(&mut input),
         pause: Pause::default(),
         must_stop: false,
-        off: (how & 8 == 8).then(|| "b".to_string()),
+        has_held: how & 16 == 16,
+        unasked: (how & 8 == 8).then(|| hastmon_core::lease::Unasked::Off("b".to_string())),
         in_force: std::collections::BTreeMap::new(),
         highest: 0,
     };

@@ -370,3 +370,19 @@ pub struct Grant {
     /// What the voters have promised.
     pub terms: Terms,
 }
+
+/// Why a node has the vote of the only other one without asking.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Unasked {
+    /// That node was turned off, or has ended in order, and was not heard since.
+    Off(String),
+    /// It keeps its vote for this node until this one is off.
+    Keeps(String),
+}
+
+impl Unasked {
+    pub(crate) fn node(&self) -> &str {
+        let (Self::Off(node) | Self::Keeps(node)) = self;
+        node
+    }
+}

@@ -5,8 +5,8 @@ use alloc::string::ToString;
 
 use super::{Context, Supervisor};
 use crate::fence::is_pair;
-use crate::lease::Voters;
-use crate::succession::{Counted, Unasked};
+use crate::lease::{Unasked, Voters};
+use crate::succession::Counted;
 use crate::time::Instant;
 use crate::types::Role;
 use crate::worker::order::Order;

@@ -11,6 +11,8 @@ use crate::worker::report::LeaseReport;
 pub(super) struct Next {
     /// A lease that was won for it.
     pub(super) grant: Option<Grant>,
+    /// This node has had the lease since it is primary.
+    pub(super) has_held: bool,
     /// An operator answers for it.
     pub(super) force: bool,
     /// A node whose vote the primary has had though it is away.

@@ -420,7 +420,10 @@ fn the_next_worker_knows_who_is_off_and_which_nodes_counted_there() {
         bench.worker_exits(WorkerExit::Signal(9));
         bench.wait(s(2));
         let part = bench.started().pop().unwrap().1.lease.unwrap();
-        assert_eq!((part.off.as_deref(), part.in_force), (Some("b"), [("b".to_string(), theirs)].into()));
+        assert_eq!(
+            (part.unasked.as_ref().map(crate::lease::Unasked::node), part.in_force),
+            (Some("b"), [("b".to_string(), theirs)].into())
+        );
     }
 }
 

@@ -11,6 +11,7 @@ use crate::daemon::ids::WorkerId;
 use crate::event::Event;
 use crate::guardian::{LAST_STOP_PAUSE, LAST_STOP_TRIES};
 use crate::hooks::{KILL_GRACE, TERM_GRACE};
+use crate::lease::Unasked;
 use crate::names::Names;
 use crate::time::{Duration, Instant, Told};
 use crate::types::Role;
@@ -102,16 +103,17 @@ impl Supervisor {
         self.latest = Latest::new(cx.now, self.program().clone(), role == Role::Primary);
         self.note_alive(cx.now);
         let stood_for = self.next.stood_for.as_deref().filter(|_| role == Role::Primary);
-        let off = self.peers.fence.off().or(stood_for);
+        let off = self.peers.fence.off().map(|node| Unasked::Off(node.to_string()));
         let lease = (!self.is_legacy()).then(|| LeasePart {
             grant: self.next.grant.take().filter(|_| role == Role::Primary),
             keep_until: self.lease_until.filter(|_| role == Role::Primary || self.ends.left_running.is_some()),
             promised: None,
+            has_held: self.next.has_held && role == Role::Primary,
             force: core::mem::take(&mut self.next.force) && role == Role::Primary,
             seed: cx.common.seed ^ id.0.wrapping_mul(SEED_STEP),
             pause: self.peers.pause().told(cx.now),
             must_stop: self.ends.must_stop,
-            off: off.map(ToString::to_string),
+            unasked: off.or_else(|| stood_for.map(|node| Unasked::Keeps(node.to_string()))),
             in_force: self.next.in_force.clone(),
             highest: self.next.highest,
         });

@@ -79,6 +79,7 @@ impl Supervisor {
             self.notice.on_report(lease);
             self.watch_answers(cx.now, lease);
             self.next.on_report(&self.settings, lease);
+            self.next.has_held |= lease.runs_until.is_some() && self.running().is_some();
             self.peers.fence.note_report(cx.now, &self.settings, &lease.others);
         }
         let holds = report.lease.as_ref().is_some_and(|lease| lease.until.is_some_and(|until| cx.now < until));

@@ -67,6 +67,7 @@ impl Supervisor {
         self.previous = core::mem::replace(&mut self.role, role);
         self.since = Some((cx.now, reason.clone()));
         self.note_role(cx.now);
+        self.next.has_held = reason.is_takeover() || reason == RoleReason::RunsOn;
         self.record_pause(cx);
         if role == Role::Secondary {
             // They were about another primary, or about this node.

@@ -117,7 +117,8 @@ impl Cluster {
             seed: 7,
             pause,
             must_stop: false,
-            off: None,
+            has_held: false,
+            unasked: None,
             in_force: [].into(),
             highest: 0,
         }

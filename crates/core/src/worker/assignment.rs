@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::order::Order;
 use crate::config::{Address, Resource};
-use crate::lease::Grant;
+use crate::lease::{Grant, Unasked};
 use crate::names::Names;
 use crate::pause::Pause;
 use crate::time::{Duration, Instant};
@@ -49,7 +49,7 @@ impl Assignment {
             (Order::Reconfigure(resource), _) => self.resource = resource,
             (Order::Pause(pause), Some(part)) => part.pause = pause,
             (Order::MustStop, Some(part)) => part.must_stop = true,
-            (Order::Fenced { node, .. }, Some(part)) => part.off = Some(node),
+            (Order::Fenced { node, .. }, Some(part)) => part.unasked = Some(Unasked::Off(node)),
             (Order::End { .. } | Order::Leave { .. }, _) => return false,
             // They speak of what a worker does that has begun; what matters comes again.
             (
@@ -86,6 +86,8 @@ pub struct LeasePart {
     pub keep_until: Option<Instant>,
     /// How long the end may take then, when that may be less than the configuration says by now.
     pub promised: Option<Duration>,
+    /// This node has had the lease in the role that it has: it does not ask for it back from a node that has taken over since.
+    pub has_held: bool,
     /// An operator answers for starting without a majority.
     pub force: bool,
     /// Any number, another one for each worker: candidates that have split the votes go apart by it.
@@ -94,8 +96,8 @@ pub struct LeasePart {
     pub pause: Pause,
     /// A `stop` has failed or was never carried out: what runs is stopped whether it is paused or not.
     pub must_stop: bool,
-    /// Of two nodes: the other one is off for certain, and has not been heard since.
-    pub off: Option<String>,
+    /// Of two nodes the other one, where its vote need not be asked for.
+    pub unasked: Option<Unasked>,
     /// The digests of the voters that the other nodes had in force when they were heard last.
     pub in_force: BTreeMap<String, u64>,
     /// The highest epoch that the workers before have heard of: a node that is cut off now may have held it.

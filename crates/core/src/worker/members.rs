@@ -14,7 +14,7 @@ use crate::fence::{is_pair, outgrows_pair};
 use crate::hooks::Hook;
 use crate::lease::claim::Claim;
 use crate::lease::rules::{Rule, is_off};
-use crate::lease::{Ask, GivenBack, Grant, Refusal, Release, Voters};
+use crate::lease::{Ask, GivenBack, Grant, Refusal, Release, Unasked, Voters};
 use crate::rest::REST_BEATS;
 use crate::time::{Duration, Instant, next_beat};
 use crate::timing::terms;
@@ -67,6 +67,8 @@ pub(crate) struct Members {
     keep_until: Option<Instant>,
     /// How long the end may take then, when that is not what the terms say.
     promised: Option<Duration>,
+    /// A worker before had the lease, and no other node has been heard to have it since.
+    has_held: bool,
     /// The lease is that of the worker before, and has not been renewed here yet.
     is_inherited: bool,
     /// What an earlier worker has left running is not known to be stopped: the votes that it had must stay bound.
@@ -150,6 +152,7 @@ impl Members {
             role,
             claim,
             keep_until,
+            has_held: role == Role::Primary && (part.has_held || keep_until.is_some()),
             is_inherited,
             promised: part.promised,
             may_run: keep_until.is_some() && !is_off(Rule::KeepVotes),
@@ -173,7 +176,11 @@ impl Members {
             in_force: part.in_force.clone(),
             leaves: false,
         };
-        part.off.iter().for_each(|node| members.stand_in_for(node.clone()));
+        part.unasked.iter().for_each(|other| members.stand_in_for(other.node().to_string()));
+        if let Some(Unasked::Keeps(_)) = part.unasked {
+            // It may be well, and cut off.
+            members.kept_by = members.left.take();
+        }
         if role == Role::Primary {
             members.stand(now, base, Instant::from_nanos(u64::MAX));
         }

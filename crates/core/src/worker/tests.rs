@@ -423,7 +423,8 @@ fn who_is_to_run_the_resource_or_must_stop_it_waits_behind_nobody_that_stands_by
             seed: 7,
             pause,
             must_stop,
-            off: None,
+            has_held: false,
+            unasked: None,
             in_force: [].into(),
             highest: 0,
         };

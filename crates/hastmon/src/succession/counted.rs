@@ -5,8 +5,9 @@ use std::io::{self, Read as _};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
+use hastmon_core::lease::Unasked;
 use hastmon_core::lease::record::MAX_TEXT_LEN;
-use hastmon_core::succession::{Counted, Unasked};
+use hastmon_core::succession::Counted;
 use rustix::fs::OFlags;
 
 use crate::file_name::beside;

@@ -6,8 +6,8 @@ use alloc::string::ToString;
 use super::Members;
 use crate::guardian::Permit;
 use crate::lease::rules::{Rule, is_off};
-use crate::lease::{FOR_EVER, Terms};
-use crate::succession::{Bequest, Counted, Unasked};
+use crate::lease::{FOR_EVER, Terms, Unasked};
+use crate::succession::{Bequest, Counted};
 use crate::time::Instant;
 use crate::types::Role;
 

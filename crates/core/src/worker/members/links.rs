@@ -144,6 +144,10 @@ impl Members {
         {
             self.news.push(News::Gone { holder, epoch: heard.epoch });
         }
+        if self.has_held && self.claim.epoch().is_none() && has_taken_over(member, &heard) {
+            (self.has_held, self.keep_until, self.candidacy) = (false, Some(now), None);
+            self.news.extend(member.node.clone().map(|holder| News::Gone { holder, epoch: heard.epoch }));
+        }
         let is_in_vain = is_forced_in_vain(base, &self.claim, &heard);
         self.claim.note_epoch(heard.epoch);
         self.news.extend(((heard.role, heard.state) == (Role::Primary, State::Run)).then_some(News::PrimaryRuns));
@@ -195,6 +199,11 @@ impl Members {
             self.seek_votes(now, base);
         }
     }
+}
+
+/// A node says that it runs the resource, under a lease that it renews.
+fn has_taken_over(member: &Member, heard: &Heard) -> bool {
+    heard.says_it_runs() && heard.bound_holds && heard.bound == member.node
 }
 
 /// Another node runs what was forced here, and has not been started here.
