@@ -41,7 +41,6 @@ pub(crate) struct Cluster {
     /// What the file says of the fence script, if there is one.
     pub(crate) fence: Option<&'static str>,
     /// The file has `node` lines, and its defaults: what is said above of times, roles and priorities does not count.
-    #[cfg(test)]
     pub(crate) lines: bool,
 }
 
@@ -80,7 +79,6 @@ impl Cluster {
             delay: (Duration::from_micros(50), Duration::from_millis(2)),
             drift_ppm: 0,
             fence: None,
-            #[cfg(test)]
             lines: false,
         }
     }
@@ -97,21 +95,19 @@ impl Cluster {
     }
 
     /// The file with `node` lines, for all nodes.
-    #[cfg(test)]
-    fn text_in_lines(&self) -> String {
+    fn text_in_lines(&self, in_it: impl Fn(usize) -> bool) -> String {
         let line = |(at, node): (usize, &Node)| {
             let word = if node.role == Role::Watchdog { "witness" } else { "node" };
             format!("{word} {} {}\n", node.name, HostId(at).address())
         };
-        let lines: String = self.nodes.iter().enumerate().map(line).collect();
+        let lines: String = self.nodes.iter().enumerate().filter(|(at, _)| in_it(*at)).map(line).collect();
         format!("{lines}resource {RESOURCE} {{\n exec /bin/{RESOURCE}\n{}}}\n", self.fence.unwrap_or_default())
     }
 
     /// The file that serves every node, when those vote that are `in_it`.
     pub(crate) fn text(&self, in_it: impl Fn(usize) -> bool) -> String {
-        #[cfg(test)]
         if self.lines {
-            return self.text_in_lines();
+            return self.text_in_lines(in_it);
         }
         let mut text = String::new();
         let ms = |duration: Duration| format!("{}ms", duration.as_millis());

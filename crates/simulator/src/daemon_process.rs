@@ -41,6 +41,8 @@ pub(crate) struct DaemonProcess {
     /// When the calls for workers that rest began.
     checks: BTreeMap<u64, Time>,
     next_conn: u64,
+    /// What an operator was answered last.
+    pub(crate) answer: Option<List>,
 }
 
 /// A connection to another main daemon.
@@ -84,6 +86,7 @@ impl DaemonProcess {
             trunks: BTreeMap::new(),
             checks: BTreeMap::new(),
             next_conn: 0,
+            answer: None,
         };
         process.carry_out(kernel, actions);
         process.waker.set(kernel, host, pid, process.core.next_deadline());
@@ -310,7 +313,9 @@ impl DaemonProcess {
                 Action::RecordNames(_) => {}
                 Action::Fence { node, .. } => {
                     kernel.soon(self.pid, Happening::FenceBegins(node.clone()));
-                    kernel.run_fence(self.host, self.pid, node, self.core.resources()[0].settings().lease);
+                    let resource = &self.core.resources()[0];
+                    let voters = resource.voters_in_force().expect("it has read its record");
+                    kernel.run_fence(self.host, self.pid, node, (resource.settings().lease, voters));
                 }
                 Action::EndFence { node, .. } => kernel.end_fence(self.host, &node),
                 Action::StartWorker { id, assignment } => self.start_worker(kernel, id, assignment),
@@ -402,7 +407,9 @@ impl DaemonProcess {
 
     fn reply(&mut self, kernel: &mut Kernel, conn: ConnId, message: List, keep: bool) {
         let Some(Conn::Open(end)) = self.callers.get(&conn) else {
-            self.callers.remove(&conn);
+            if let Some(Conn::Control) = self.callers.remove(&conn) {
+                self.answer = Some(message);
+            }
             return;
         };
         let end = *end;

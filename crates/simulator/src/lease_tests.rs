@@ -6,7 +6,8 @@ use hastmon_core::types::Role;
 
 use crate::cluster::Cluster;
 use crate::kernel::faults::{Fault, Weather, Whom};
-use crate::kernel::ids::HostId;
+use crate::kernel::ids::{HostId, Pid};
+use crate::kernel::scripts::Mood;
 use crate::proof::{self, Plan, takeover};
 use crate::trace::Detail;
 use crate::world::World;
@@ -207,6 +208,30 @@ fn whatever_goes_wrong_one_node_runs_it_when_that_is_over() {
     let plan = Plan { hours: 4.0, seed: 0, threads: 2, weather: Weather::Beyond, trace: false, mutation: None };
     let summary = proof::many(&plan);
     assert_eq!(summary.broken, None);
+}
+
+#[test]
+fn on_ordinary_days_nothing_is_interrupted_without_need() {
+    let plan = Plan { hours: 1.0, seed: 0, threads: 2, weather: Weather::Fair, trace: false, mutation: None };
+    assert_eq!(proof::many(&plan).broken, None);
+}
+
+/// A `status` that takes longer than a heartbeat keeps it awake, and makes it speak between two renewals.
+#[test]
+fn a_frozen_worker_is_replaced_in_time_though_it_has_spoken_since_its_last_renewal() {
+    for seed in 0..8 {
+        let takes = BEAT * 17 / 10;
+        let mood = Mood { status_takes: (takes, takes), ..Mood::good() };
+        let mut world = Cluster { mood, ..Cluster::three().with_lease() }.build(seed, Detail::Story);
+        world.run_for(BEAT * 15);
+        let calls = |world: &World| !world.kernel.scripts_of_others(A, Pid(0)).is_empty();
+        world.until(BEAT * 40, "status is called", calls);
+        world.until(BEAT * 2, "it has ended", |world| !calls(world));
+        world.run_for(BEAT / 100);
+        world.apply(Fault::Freeze(A, Whom::Workers));
+        world.run_for(BEAT * 10);
+        assert_eq!(world.kernel.exclusion.changes.len(), 1, "it ran all the time, seed {seed}");
+    }
 }
 
 #[test]

@@ -10,6 +10,7 @@
 //! - [`daemon_process`], [`beginner`], [`worker_process`]: the shells around the state machines, as in the program;
 //! - [`kernel`]: what is around the processes: hosts, their disks and scripts, the network;
 //! - [`proof`]: many random runs with the lease; `campaign`: the same with protocol 0, in tests; `traps`: stories for single rules;
+//! - [`routine`], with [`chores`]: ordinary days, on which nothing is interrupted without need;
 //! - [`kernel::exclusion`]: where the resource runs, and whether ever twice;
 //! - [`agenda`], [`rng`], [`trace`]: time, chance and memory.
 
@@ -17,6 +18,7 @@ mod agenda;
 mod beginner;
 #[cfg(test)]
 mod campaign;
+mod chores;
 mod cluster;
 mod daemon_process;
 mod forgetful;
@@ -27,6 +29,7 @@ mod process;
 mod proof;
 mod restarts;
 mod rng;
+mod routine;
 mod storm;
 mod trace;
 #[cfg(any(test, feature = "mutations"))]
@@ -47,6 +50,8 @@ mod legacy_tests;
 #[cfg(test)]
 mod lines_tests;
 #[cfg(test)]
+mod maintenance_tests;
+#[cfg(test)]
 mod notice_tests;
 #[cfg(test)]
 mod reunion_tests;
@@ -63,10 +68,11 @@ use kernel::faults::Weather;
 use proof::Plan;
 
 const USAGE: &str = "\
-usage: hastmon-simulator [--hours N] [--seed S] [--threads N] [--beyond] [--trace]
+usage: hastmon-simulator [--hours N] [--seed S] [--threads N] [--fair | --beyond] [--trace]
   --hours N    simulate N cluster hours (10)
   --seed S     the first run has the seed S, the next one S + 1 (a fresh one)
   --threads N  at the same time (one for each processor)
+  --fair       maintenance, and one fault at a time: nothing is interrupted for longer than the manual says
   --beyond     with faults that the lease cannot help: two primaries are counted, and no failure
   --trace      only the run with the seed S, with all that happens
   --mutation R with the rule R switched off: two primaries must be found, and none with it; R+S: both off; R,S: first R, then S;
@@ -99,6 +105,7 @@ fn plan(mut args: impl Iterator<Item = String>) -> Result<Plan, String> {
             "--seed" => plan.seed = number().and_then(|n| n.parse().map_err(|_| wrong(n)))?,
             "--threads" => plan.threads = number().and_then(|n| n.parse().map_err(|_| wrong(n)))?,
             "--mutation" => plan.mutation = Some(number()?),
+            "--fair" => plan.weather = Weather::Fair,
             "--beyond" => plan.weather = Weather::Beyond,
             "--trace" => plan.trace = true,
             _ => return Err(format!("{arg}: not known")),

@@ -13,6 +13,7 @@ use crate::cluster::{Cluster, Node};
 use crate::kernel::faults::{Fault, Weather};
 use crate::kernel::ids::HostId;
 use crate::rng::Rng;
+use crate::routine;
 use crate::storm::{Slack, Storm};
 use crate::trace::Detail;
 use crate::world::World;
@@ -47,6 +48,10 @@ const FENCED_STORMS: u64 = 30;
 const REQUIRED_FENCES: u64 = 30;
 /// ... and in so many there are two hosts alone.
 const PAIRS: u64 = 30;
+/// In so many nodes come and go also where votes are kept, ...
+const MIXED_STORMS: u64 = 40;
+/// ... and so many more of these begin with two hosts, which may get a third.
+const GROWING_PAIRS: u64 = 30;
 /// What the file says of it.
 const FENCE: &str = " fence /bin/fence\n fence_timeout 10\n";
 const REQUIRED: &str = " fence /bin/fence\n fence_timeout 10\n fence_required on\n";
@@ -68,11 +73,26 @@ pub(crate) struct Outcome {
     pub(crate) overlaps: usize,
     pub(crate) longest_overlap: Duration,
     /// From the end of all faults until it began to run steadily, in heartbeats.
-    pub(crate) recovered_in: f64,
+    pub(crate) recovered_in: Option<f64>,
     pub(crate) simulated: Duration,
     pub(crate) faults: BTreeMap<&'static str, usize>,
     /// How often a worker went to rest.
     pub(crate) rests: usize,
+}
+
+impl Outcome {
+    /// What has happened, without a judgement.
+    fn of(world: &World) -> Self {
+        let exclusion = &world.kernel.exclusion;
+        Self {
+            overlaps: exclusion.overlaps.len(),
+            longest_overlap: exclusion.longest_overlap(world.now()),
+            simulated: world.now(),
+            faults: world.faults.clone(),
+            rests: world.kernel.rests,
+            ..Self::default()
+        }
+    }
 }
 
 /// In so many storms of a hundred the script knows `kill`,
@@ -120,7 +140,12 @@ fn random_storm(seed: u64, weather: Weather) -> Storm {
     let mut rng = Rng::new(seed ^ 0x5eed_1ea5e);
     let (mut nodes, mut spare) = random_nodes(seed, &mut rng);
     let mut fences = apart(seed ^ 0x0ff5_0ff5, FENCED_STORMS);
-    if fences.as_mut().is_some_and(|rng| rng.percent(PAIRS)) {
+    let mut mixed = apart(seed ^ 0x3172_ed00, MIXED_STORMS);
+    let is_fenced_pair = fences.as_mut().is_some_and(|rng| rng.percent(PAIRS));
+    if mixed.as_mut().is_some_and(|rng| is_fenced_pair || rng.percent(GROWING_PAIRS)) {
+        nodes.truncate(3);
+        spare = vec![2];
+    } else if is_fenced_pair {
         nodes.truncate(2);
         spare.clear();
     }
@@ -170,6 +195,7 @@ fn random_storm(seed: u64, weather: Weather) -> Storm {
         files: apart(seed ^ 0xf11e_5000, STORMS_OF_FILES),
         fences,
         restarts: apart(seed ^ 0x2e57_a275, STORMS_OF_RESTARTS),
+        is_mixed: mixed.is_some(),
     };
     storm.cluster.mood = storm.usual();
     storm
@@ -177,6 +203,11 @@ fn random_storm(seed: u64, weather: Weather) -> Storm {
 
 /// One run.
 pub(crate) fn one(seed: u64, weather: Weather, detail: Detail) -> (World, Outcome) {
+    if weather == Weather::Fair {
+        let (world, broken) = routine::one(seed, detail);
+        let outcome = Outcome { broken, ..Outcome::of(&world) };
+        return (world, outcome);
+    }
     let mut storm = random_storm(seed, weather);
     let mut world = storm.cluster.build(seed, detail);
     let beat = storm.cluster.heartbeat;
@@ -215,17 +246,9 @@ pub(crate) fn one(seed: u64, weather: Weather, detail: Detail) -> (World, Outcom
     if !lives {
         broken.push(format!("since {:.6}: no node runs the resource for good", since.as_secs_f64()));
     }
-    let outcome = Outcome {
-        broken,
-        is_stuck: !lives,
-        starts_over,
-        overlaps: exclusion.overlaps.len(),
-        longest_overlap: exclusion.longest_overlap(world.now()),
-        recovered_in: exclusion.since().saturating_sub(since).as_secs_f64() / beat.as_secs_f64(),
-        simulated: world.now(),
-        faults: world.faults.clone(),
-        rests: world.kernel.rests,
-    };
+    let recovered_in = exclusion.since().saturating_sub(since).as_secs_f64() / beat.as_secs_f64();
+    let outcome =
+        Outcome { broken, is_stuck: !lives, starts_over, recovered_in: Some(recovered_in), ..Outcome::of(&world) };
     (world, outcome)
 }
 
@@ -271,7 +294,7 @@ impl Summary {
         if outcome.starts_over {
             self.started_over += 1;
         } else {
-            self.recoveries.push((outcome.recovered_in, seed));
+            self.recoveries.extend(outcome.recovered_in.map(|beats| (beats, seed)));
         }
         for (name, count) in outcome.faults {
             *self.faults.entry(name).or_default() += count;
@@ -281,7 +304,7 @@ impl Summary {
             // Epochs alone do not keep two primaries apart; they must not go back.
             _ if plan.mutation.as_deref() == Some("[Epochs]") => !outcome.broken.is_empty(),
             _ if plan.mutation.is_some() => outcome.overlaps > 0,
-            Weather::Rule => !outcome.broken.is_empty(),
+            Weather::Fair | Weather::Rule => !outcome.broken.is_empty(),
             Weather::Beyond => outcome.is_stuck,
         };
         if is_broken {
@@ -302,7 +325,11 @@ impl Summary {
         println!("{:.1} cluster hours in {} runs", self.hours(), self.runs);
         println!("faults: {}", faults.join(", "));
         println!("workers went to rest {} times", self.rests);
-        println!("runs again after all faults: median {median:.1}, worst {worst:.1} heartbeats (seed {worst_seed})");
+        if !self.recoveries.is_empty() {
+            println!(
+                "runs again after all faults: median {median:.1}, worst {worst:.1} heartbeats (seed {worst_seed})"
+            );
+        }
         if self.started_over > 0 {
             println!(
                 "{} more after the records of all nodes were removed, which had split over changes of voters",

@@ -62,6 +62,8 @@ pub(crate) struct Storm {
     pub(crate) fences: Option<Rng>,
     /// Daemons are replaced, several at once; chosen apart as well.
     pub(crate) restarts: Option<Rng>,
+    /// Nodes come and go, and files are wrong, also while votes are kept.
+    pub(crate) is_mixed: bool,
 }
 
 impl Storm {
@@ -249,13 +251,11 @@ impl Storm {
             .collect()
     }
 
-    /// A node is off, and comes back with a file in which another one is missing.
+    /// A node gets a file in which another one is missing: while it is off, or by a reload at about the time at which it is cut off.
     fn wrong_file(&mut self) -> Vec<(Time, Fault)> {
         let (all, beat) = (self.voters.clone(), self.cluster.heartbeat);
-        // Votes that are kept for a node that is no voter any more are free when it is fenced.
-        let Some(rng) = self.files.as_mut().filter(|_| self.pauses.is_none() && self.fences.is_none()) else {
-            return Vec::new();
-        };
+        let may = self.may_change_voters();
+        let Some(rng) = self.files.as_mut().filter(|_| may) else { return Vec::new() };
         if !rng.percent(30) {
             return Vec::new();
         }
@@ -268,6 +268,13 @@ impl Storm {
             let in_it = |at: usize| all.contains(&HostId(at)) && !(is_wrong && HostId(at) == missing);
             Fault::Voters(host, self.edition, Box::new(self.cluster.config_with(host.0, in_it)))
         };
+        if self.is_mixed && rng.percent(50) {
+            let others = all.iter().filter(|other| **other != host);
+            let ways: Vec<_> = others.flat_map(|other| [(host, *other), (*other, host)]).collect();
+            let (early, reloads) = (rng.between((Duration::ZERO, beat * 3)), beat / 2);
+            let alone = Self::cut_all(&ways, lasts).into_iter().map(|(when, fault)| (early + when, fault));
+            return alone.chain([(reloads, file(true)), (reloads + off + lasts, file(false))]).collect();
+        }
         let back = off + beat / 100;
         let plan = [(Time::ZERO, Fault::PowerLoss(host)), (off, file(true)), (back, Fault::Boot(host))];
         plan.into_iter().chain([(back + lasts, file(false))]).collect()
@@ -291,6 +298,11 @@ impl Storm {
     /// Votes may be kept for a node that never comes back, or be lost with a record.
     const fn keeps_votes(&self) -> bool {
         self.pauses.is_some() || self.fences.is_some()
+    }
+
+    /// Votes that are kept for a node that leaves for good are free only when it is fenced, or their records are removed.
+    const fn may_change_voters(&self) -> bool {
+        self.is_mixed || !self.keeps_votes()
     }
 
     /// What the lease cannot help.
@@ -549,8 +561,7 @@ impl Storm {
     /// Two voters join, one after the other; one old node hears of neither in time, and one of the first alone. These two, a majority of what
     /// the cluster was, are then cut off from the others, a majority of what it is.
     fn forget_two(&mut self, world: &mut World) -> Vec<(Time, Fault)> {
-        // Votes that are kept for a node that leaves for good are free when it is fenced, which nobody does here.
-        if self.keeps_votes() {
+        if !self.may_change_voters() {
             return Vec::new();
         }
         let spare: Vec<HostId> =
@@ -593,7 +604,7 @@ impl Storm {
 
     /// The administrator adds or removes one voter, node by node, when the last change has come into force at a majority of the nodes.
     fn change_voters(&mut self, world: &mut World) -> Vec<(Time, Fault)> {
-        if self.keeps_votes() {
+        if !self.may_change_voters() {
             return Vec::new();
         }
         let spare: Vec<HostId> =

@@ -9,6 +9,8 @@ use hastmon_core::lease::record::Record;
 use hastmon_core::pause::PauseRecord;
 use hastmon_core::supervisor::WorkerExit;
 use hastmon_core::types::Role;
+use hastmon_core::wire::detail::Detail;
+use hastmon_core::wire::reply::StatusReply;
 use hastmon_core::wire::request::Request;
 use hastmon_core::worker::Farewell;
 
@@ -17,7 +19,7 @@ use crate::beginner::{Beginner, Next};
 use crate::daemon_process::DaemonProcess;
 use crate::kernel::faults::{Fault, Whom};
 use crate::kernel::fences::{self, FenceId};
-use crate::kernel::host::{LATENESS, RESOURCE};
+use crate::kernel::host::{Host, LATENESS, RESOURCE};
 use crate::kernel::ids::{HostId, Pid};
 use crate::kernel::scripts::Mood;
 use crate::kernel::{FromWorker, Happening, Kernel, ToWorker, What};
@@ -367,6 +369,15 @@ impl World {
         }
     }
 
+    /// What `hastmonctl status` says on a host, if its daemon answers.
+    pub(crate) fn status(&mut self, host: HostId) -> Option<Detail> {
+        let pid = self.daemon_of(host)?;
+        self.happen_to(pid, Happening::Control(Request::Status { resources: vec![RESOURCE.to_string()] }));
+        let Process::Daemon(daemon) = self.processes.get_mut(&pid)? else { return None };
+        let StatusReply::Entries(mut entries) = StatusReply::decode(&daemon.answer.take()?).ok()? else { return None };
+        entries.pop()?.outcome.ok()?.detail
+    }
+
     /// The configuration of a host changes, and its daemon is told to read it.
     fn change_file(&mut self, fault: Fault) {
         match fault {
@@ -415,8 +426,9 @@ impl World {
         let clock = self.kernel.clock(target);
         let supervisor = self.daemon(target).and_then(|daemon| daemon.core.resources().first());
         let heard_by = (0..self.kernel.hosts.len()).filter(|by| self.kernel.hears(HostId(*by), target)).count();
+        let caller = self.kernel.host_of_fence(id).and_then(|host| self.voters_in_force(host));
+        let nodes = caller.map_or(0, |voters| voters.len());
         let holds = supervisor.is_some_and(|found| {
-            let nodes = found.settings().nodes.len();
             nodes > 2 && heard_by + 1 > nodes / 2 && !found.is_paused() && found.holds_lease(clock)
         });
         let now = self.now();
@@ -451,8 +463,11 @@ impl World {
             // With all records at once nobody knows of a lease that may still run, and a vote that is kept binds for longer than a voter waits.
             // The record says, too, who voted last: nodes that have lost it and get an old list of nodes could be a majority of that.
             Fault::LoseRecords(host) => {
-                let is_kept = self.kernel.host(*host).disk.record.as_ref().is_some_and(|record| record.kept);
-                return is_kept || !self.others_have_voted(*host) || self.have_voters_changed();
+                let Host { disk, config, .. } = self.kernel.host(*host);
+                let is_needed = |record: &Record| record.kept || record.voters != Voters::of(&config.resources[0]);
+                return disk.record.as_ref().is_some_and(is_needed)
+                    || !self.others_have_voted(*host)
+                    || self.have_voters_changed();
             }
             Fault::DiskDamaged(host) => return self.is_far_ahead(*host),
             Fault::Voters(..) | Fault::TryVoters(..) => {
@@ -485,7 +500,7 @@ impl World {
     }
 
     /// A reload is judged at once, and the nodes of this configuration are taken.
-    fn would_take(&self, host: HostId, config: &Config) -> bool {
+    pub(crate) fn would_take(&self, host: HostId, config: &Config) -> bool {
         let is_awake = |pid: Pid| !self.frozen.contains_key(&pid) && !self.kernel.host(host).paused;
         self.daemon_of(host).is_some_and(is_awake)
             && self.daemon(host).is_some_and(|daemon| daemon.core.why_not_change_nodes(config).is_none())

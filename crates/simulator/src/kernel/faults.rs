@@ -132,6 +132,8 @@ pub(crate) enum Whom {
 /// What may go wrong.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Weather {
+    /// One thing at a time, of those that a cluster is there for.
+    Fair,
     /// All that the lease forbids two primaries under.
     Rule,
     /// And what it cannot: a node that stands still for longer than the lease, a `stop` that fails, a host out of processes, daemon and worker

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use hastmon_core::hooks::Exit;
+use hastmon_core::lease::Voters;
 
 use crate::agenda::Time;
 use crate::kernel::faults::Fault;
@@ -94,10 +95,10 @@ impl Kernel {
         lease - lease / DRIFT_PARTS
     }
 
-    /// The fence script is called. `lease`: as it is in force there; the file may have been changed and not read yet.
-    pub(crate) fn run_fence(&mut self, host: HostId, daemon: Pid, node: String, lease: Duration) {
+    /// The fence script is called. `lease`, `voters`: as they are in force there; the file may have been changed and not read yet.
+    pub(crate) fn run_fence(&mut self, host: HostId, daemon: Pid, node: String, (lease, voters): (Duration, &Voters)) {
         let target = HostId(self.hosts.iter().position(|host| host.name == node).expect("a node of the cluster"));
-        self.judge_fence(host, target, lease - lease / DRIFT_PARTS);
+        self.judge_fence(host, target, lease - lease / DRIFT_PARTS, voters);
         let id = FenceId(self.new_id());
         let (behaviour, takes) = (self.host(host).mood.fence, self.host(host).mood.fence_takes);
         let limit = self.host(host).config.resources[0].fence_timeout;
@@ -173,10 +174,10 @@ impl Kernel {
     }
 
     /// Only who stood for the lease is fenced, when a majority has not heard it for a whole lease; of two nodes the other one.
-    fn judge_fence(&mut self, host: HostId, target: HostId, its_lease: Duration) {
+    fn judge_fence(&mut self, host: HostId, target: HostId, its_lease: Duration, voters: &Voters) {
         let resource = &self.host(host).config.resources[0];
         let nodes: Vec<HostId> =
-            (0..self.hosts.len()).map(HostId).filter(|at| resource.nodes.contains(&self.host(*at).name)).collect();
+            (0..self.hosts.len()).map(HostId).filter(|at| voters.contains(&self.host(*at).name)).collect();
         let lease_of = |by| if by == host { its_lease } else { self.lease_of(by) };
         let misses = |by: &&HostId| {
             let heard = self.fences.heard.get(&(**by, target)).copied().unwrap_or_default();

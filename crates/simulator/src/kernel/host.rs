@@ -132,6 +132,9 @@ impl Host {
         for (resource, new) in self.config.resources.iter_mut().zip(&new.resources) {
             resource.nodes.clone_from(&new.nodes);
             resource.remotes.clone_from(&new.remotes);
+            resource.friends.clone_from(&new.friends);
+            resource.others.clone_from(&new.others);
+            resource.shared.clone_from(&new.shared);
         }
     }
 

@@ -1,0 +1,371 @@
+//! Two hosts with a fence script, of which either may go on alone; and how they become three, or one.
+
+use super::*;
+
+/// For what has many cases, or takes minutes of a cluster.
+const LONG_SEEDS: u64 = 2;
+
+fn pair(seed: u64) -> World {
+    running_on(&[Node::new("a", Role::Primary), Node::new("b", Role::Secondary)], FENCE, seed)
+}
+
+#[test]
+fn of_two_hosts_the_one_that_is_left_takes_over() {
+    for seed in 0..SEEDS {
+        let mut world = pair(seed);
+        world.apply(Fault::PowerLoss(A));
+        let took = world.until(BEAT * 20, "it runs on b", |world| world.runs_on(B));
+        assert!(took >= BEAT * 9, "a would have had its head start: {took:?}");
+        world.run_for(BEAT * 100);
+        assert_eq!(fenced(&world), [(B, A)], "seed {seed}");
+        assert!(world.has_run_for(BEAT * 90), "without the vote of a");
+        // It is asked like any voter then.
+        world.apply(Fault::Boot(A));
+        world.run_for(BEAT * 20);
+        assert!(world.has_run_for(BEAT * 110) || world.runs_on(A));
+        world.apply(Fault::Switchover(B, Some(A)));
+        world.run_for(BEAT * 5);
+        assert!(world.runs_on(A));
+        assert_eq!(fenced(&world).len(), 1);
+        never_twice(&world);
+    }
+}
+
+#[test]
+fn of_two_hosts_the_loss_of_the_one_that_stands_by_interrupts_nothing() {
+    for seed in 0..SEEDS {
+        let mut world = pair(seed);
+        set_fence(&mut world, A, Behaviour::Works, BEAT * 10);
+        world.apply(Fault::PowerLoss(B));
+        world.run_for(BEAT * 100);
+        assert_eq!(fenced(&world), [(A, B)], "seed {seed}");
+        world.apply(Fault::Boot(B));
+        world.run_for(BEAT * 20);
+        assert_eq!(world.kernel.exclusion.changes.len(), 1, "it ran all the time");
+        assert_eq!(fenced(&world).len(), 1);
+    }
+}
+
+#[test]
+fn of_two_hosts_the_one_that_is_stopped_in_order_is_not_switched_off() {
+    for seed in 0..SEEDS {
+        let mut world = pair(seed);
+        world.apply(Fault::StopDaemon(B));
+        world.run_for(BEAT * 100);
+        assert_eq!(world.kernel.exclusion.changes.len(), 1, "it ran all the time");
+        world.apply(Fault::StartDaemon(B));
+        world.run_for(BEAT * 20);
+        world.apply(Fault::StopDaemon(A));
+        let took = world.until(BEAT * 5, "it runs on b", |world| world.runs_on(B));
+        assert!(took < BEAT, "{took:?}");
+        world.run_for(BEAT * 100);
+        world.apply(Fault::StartDaemon(A));
+        world.run_for(BEAT * 20);
+        assert_eq!(fenced(&world), [], "seed {seed}");
+        never_twice(&world);
+        // What it said last counts until it is back.
+        world.apply(Fault::PowerLoss(A));
+        world.run_for(BEAT * 100);
+        assert_eq!(fenced(&world), [(B, A)], "seed {seed}");
+        assert!(world.runs_on(B));
+    }
+}
+
+#[test]
+fn two_hosts_that_are_cut_from_each_other_do_not_switch_each_other_off() {
+    for seed in 0..SEEDS {
+        let mut world = pair(seed);
+        set_fence(&mut world, A, Behaviour::Works, BEAT * 4);
+        world.kernel.fences.on_again = Some(BEAT * 15);
+        cut(&mut world, A, B);
+        // The one that is back has not heard the other one since.
+        world.run_for(BEAT * 200);
+        assert_eq!(fenced(&world), [(A, B)], "seed {seed}");
+        assert_eq!(world.kernel.exclusion.changes.len(), 1, "it ran all the time");
+        world.apply(Fault::Heal(A, B));
+        world.apply(Fault::Heal(B, A));
+        world.run_for(BEAT * 30);
+        assert_eq!(fenced(&world).len(), 1);
+        assert_eq!(world.kernel.exclusion.changes.len(), 1);
+    }
+}
+
+/// Nobody can tell that it is off, and nobody else can start the resource.
+#[test]
+fn of_two_hosts_the_loss_of_the_one_that_stands_by_interrupts_nothing_though_the_fence_fails() {
+    for seed in 0..SEEDS {
+        let mut world = pair(seed);
+        set_fence(&mut world, A, Behaviour::Fails(1), BEAT);
+        world.apply(Fault::PowerLoss(B));
+        world.run_for(BEAT * 300);
+        assert_eq!(world.kernel.exclusion.changes.len(), 1, "it ran all the time, seed {seed}");
+        world.apply(Fault::KillWorker(A));
+        world.run_for(BEAT * 100);
+        assert!(world.runs_on(A), "seed {seed}");
+        world.apply(Fault::Boot(B));
+        world.run_for(BEAT * 20);
+        assert!(world.runs_on(A), "seed {seed}");
+        // Its vote is free when the lease is given back.
+        world.apply(Fault::Switchover(A, Some(B)));
+        world.until(BEAT * 10, "it runs on b", |world| world.runs_on(B));
+        assert_eq!(fenced(&world), [], "seed {seed}");
+        never_twice(&world);
+    }
+}
+
+#[test]
+fn two_hosts_that_lose_their_power_together_go_on_when_both_are_back() {
+    for (seed, first) in (0..SEEDS).flat_map(|seed| [A, B].map(|first| (seed, first))) {
+        let mut world = pair(seed);
+        world.apply(Fault::PowerLoss(A));
+        world.apply(Fault::PowerLoss(B));
+        world.run_for(BEAT * 5);
+        world.apply(Fault::Boot(first));
+        let later = world.kernel.rng.between((Duration::ZERO, BEAT * 100));
+        world.run_for(later);
+        world.apply(Fault::Boot(if first == A { B } else { A }));
+        world.until(BEAT * 5, "it runs", |world| !world.kernel.exclusion.running().is_empty());
+        assert_eq!(fenced(&world), [], "seed {seed}");
+        never_twice(&world);
+    }
+}
+
+/// Two hosts of which neither is primary by its file; it runs on `a`.
+fn equal_pair(seed: u64) -> World {
+    running_on(&[Node::new("a", Role::Secondary), Node::new("b", Role::Secondary)], FENCE, seed)
+}
+
+fn restart(world: &mut World, host: HostId) {
+    world.apply(Fault::KillDaemon(host));
+    world.run_for(BEAT / 10);
+    world.apply(Fault::StartDaemon(host));
+}
+
+#[test]
+fn a_host_that_is_back_with_its_own_vote_on_disk_lets_the_new_holder_go_first() {
+    // Whether or not its script can say that nothing runs there.
+    for (seed, status) in
+        (0..LONG_SEEDS).flat_map(|seed| [Behaviour::Works, Behaviour::Hangs].map(|status| (seed, status)))
+    {
+        let mut world = equal_pair(seed);
+        world.apply(Fault::PowerLoss(A));
+        world.until(BEAT * 20, "it runs on b", |world| world.runs_on(B));
+        set_fence(&mut world, B, Behaviour::Works, BEAT * 4);
+        let mood = Mood { status, fence_takes: (BEAT * 4, BEAT * 4), ..Mood::good() };
+        world.apply(Fault::SetMood(A, Box::new(mood)));
+        world.apply(Fault::Boot(A));
+        world.run_for(BEAT * 15);
+        cut(&mut world, A, B);
+        world.run_for(BEAT * 100);
+        assert_eq!(fenced(&world), [(B, A), (B, A)], "{status:?}, seed {seed}");
+        assert!(world.runs_on(B) && world.has_run_for(BEAT * 110), "{status:?}, seed {seed}");
+    }
+}
+
+#[test]
+fn of_two_hosts_the_one_that_is_left_goes_on_under_its_next_daemon() {
+    // The other one is turned off, has ended in order, cannot be turned off, and is not missed yet.
+    let ways = [
+        (Fault::PowerLoss(B), Behaviour::Works, 20, 1),
+        (Fault::StopDaemon(B), Behaviour::Works, 20, 0),
+        (Fault::PowerLoss(B), Behaviour::Fails(1), 20, 0),
+        (Fault::PowerLoss(B), Behaviour::Works, 1, 0),
+    ];
+    for ((loss, fence, after, calls), seed) in ways.iter().flat_map(|way| (0..LONG_SEEDS).map(move |seed| (way, seed)))
+    {
+        let mut world = equal_pair(seed);
+        set_fence(&mut world, A, *fence, BEAT);
+        world.apply(loss.clone());
+        world.run_for(BEAT * *after);
+        for _ in 0..2 {
+            restart(&mut world, A);
+            world.run_for(BEAT * 100);
+        }
+        assert_eq!(world.kernel.exclusion.changes.len(), 1, "it ran all the time: {loss:?}, {fence:?}, seed {seed}");
+        assert_eq!(fenced(&world).len(), *calls);
+        world.apply(if matches!(loss, Fault::StopDaemon(_)) { Fault::StartDaemon(B) } else { Fault::Boot(B) });
+        world.run_for(BEAT * 20);
+        world.apply(Fault::Switchover(A, Some(B)));
+        world.until(BEAT * 10, "it runs on b", |world| world.runs_on(B));
+        never_twice(&world);
+    }
+}
+
+#[test]
+fn of_two_hosts_the_one_that_is_left_has_its_lease_after_a_restart_during_a_pause() {
+    for seed in 0..LONG_SEEDS {
+        let mut world = equal_pair(seed);
+        world.apply(Fault::PauseResource(A, None));
+        world.run_for(BEAT * 5);
+        world.apply(Fault::PowerLoss(B));
+        world.run_for(BEAT * 10);
+        restart(&mut world, A);
+        world.run_for(BEAT * 10);
+        world.apply(Fault::ResumeResource(A));
+        world.run_for(BEAT * 10);
+        assert_eq!(world.kernel.exclusion.changes.len(), 1, "it ran all the time, seed {seed}");
+        world.apply(Fault::ResourceDies(A));
+        world.until(BEAT * 5, "it is started again", |world| world.runs_on(A));
+    }
+}
+
+/// Two hosts, on `a` of which it runs, and a witness that is in its own file alone; with a file that has all three for each.
+fn pair_and_a_stranger(seed: u64) -> (World, [Fault; 2]) {
+    let mut cluster = Cluster::new(&THREE).with_lease();
+    cluster.fence = Some(FENCE);
+    let file = |host: HostId, edition, nodes| {
+        Fault::Voters(host, edition, Box::new(cluster.config_with(host.0, |node| node < nodes)))
+    };
+    let mut world = cluster.build(seed, Detail::Story);
+    [A, B, W].into_iter().for_each(|host| world.apply(Fault::PowerLoss(host)));
+    for host in [A, B] {
+        world.apply(file(host, 1, 2));
+        world.apply(Fault::Boot(host));
+    }
+    world.until(BEAT * 9, "it runs on a", |world| world.runs_on(A));
+    world.apply(Fault::Boot(W));
+    world.run_for(BEAT * 12);
+    world.kernel.fences.on_again = Some(BEAT * 15);
+    (world, [A, B].map(|host| file(host, 2, 3)))
+}
+
+/// The other one goes on alone by its own file, whatever this one and the third agree on.
+#[test]
+fn a_third_node_that_only_one_of_two_hosts_knows_of_makes_no_second_majority() {
+    let orders: [&[HostId]; 4] = [&[A], &[B], &[A, B], &[B, A]];
+    // The cut comes before the last reload, in the midst of what follows from it, and later.
+    let moments = [None, Some(0), Some(2), Some(500), Some(1_500), Some(10_000)];
+    let cases = orders.into_iter().flat_map(|hosts| moments.map(|after_ms| (hosts, after_ms)));
+    for (seed, (hosts, after_ms)) in (0..).zip(cases.cycle().take(48)) {
+        let (mut world, files) = pair_and_a_stranger(seed);
+        for host in hosts {
+            world.run_for(BEAT * 5);
+            if after_ms.is_none() && Some(host) == hosts.last() {
+                cut(&mut world, A, B);
+            }
+            // In the second half by a restart.
+            if seed >= 24 {
+                world.apply(Fault::KillDaemon(*host));
+                world.at(world.now() + BEAT / 10, Fault::StartDaemon(*host));
+            }
+            world.apply(files[host.0].clone());
+        }
+        world.run_for(Duration::from_millis(after_ms.unwrap_or(0)));
+        cut(&mut world, A, B);
+        world.run_for(BEAT * 100);
+        assert_eq!(world.kernel.exclusion.overlaps, [], "{hosts:?}, cut after {after_ms:?} ms, seed {seed}");
+    }
+}
+
+#[test]
+fn two_hosts_get_a_witness_without_an_interruption_and_go_on_with_it() {
+    for (seed, order) in (0..LONG_SEEDS).flat_map(|seed| [[A, B], [B, A]].map(|order| (seed, order))) {
+        let (mut world, files) = pair_and_a_stranger(seed);
+        for host in order {
+            world.apply(files[host.0].clone());
+            world.run_for(BEAT * 80);
+        }
+        assert_eq!(world.kernel.exclusion.changes.len(), 1, "it ran all the time: {order:?}, seed {seed}");
+        assert_eq!([A, B].map(|host| world.voters_in_force(host).unwrap().len()), [3, 3]);
+        world.apply(Fault::PowerLoss(A));
+        world.until(BEAT * 10, "it runs on b", |world| world.runs_on(B));
+    }
+}
+
+#[test]
+fn while_only_the_primary_has_the_witness_in_its_file_either_host_may_fail() {
+    for (seed, (lost, left)) in (0..LONG_SEEDS).flat_map(|seed| [(A, B), (B, A)].map(|hosts| (seed, hosts))) {
+        let (mut world, [file, _]) = pair_and_a_stranger(seed);
+        world.apply(file);
+        world.run_for(BEAT * 10);
+        world.apply(Fault::PowerLoss(lost));
+        world.run_for(BEAT * 200);
+        assert!(
+            world.runs_on(left) && world.has_run_for(BEAT * 180),
+            "{lost:?} is lost, seed {seed}\n{}",
+            world.kernel.trace.show()
+        );
+        never_twice(&world);
+    }
+}
+
+#[test]
+fn a_witness_that_only_one_of_two_hosts_has_dropped_makes_no_second_majority() {
+    let mut cluster = Cluster::new(&THREE).with_lease();
+    cluster.fence = Some(FENCE);
+    let cases = [A, B].into_iter().flat_map(|host| [0, 1, 10].map(|after| (host, after)));
+    for (seed, (host, after)) in (0..).zip(cases.cycle().take(12)) {
+        let mut world = running(seed);
+        world.kernel.fences.on_again = Some(BEAT * 15);
+        if seed >= 6 {
+            world.apply(Fault::KillDaemon(host));
+            world.at(world.now() + BEAT / 10, Fault::StartDaemon(host));
+        }
+        world.apply(Fault::Voters(host, 1, Box::new(cluster.config_with(host.0, |node| node < 2))));
+        world.run_for(BEAT * after);
+        world.isolate(host);
+        world.run_for(BEAT * 100);
+        assert_eq!(world.kernel.exclusion.overlaps, [], "{host:?}, cut after {after} s, seed {seed}");
+    }
+}
+
+/// The file of one of two hosts, in which the other one is missing.
+fn alone_in_file(host: HostId) -> Fault {
+    let mut cluster = Cluster::new(&THREE[..2]).with_lease();
+    cluster.fence = Some(FENCE);
+    Fault::Voters(host, 1, Box::new(cluster.config_with(host.0, |node| node == host.0)))
+}
+
+/// The other one would hear nothing of it any more, have it turned off, and go on beside it when it is back.
+#[test]
+fn one_of_two_hosts_is_not_taken_out_of_the_file_while_it_runs_hastmon() {
+    for (seed, hosts) in (0..LONG_SEEDS).flat_map(|seed| [&[A][..], &[B], &[A, B]].map(|hosts| (seed, hosts))) {
+        let mut world = equal_pair(seed);
+        world.kernel.fences.on_again = Some(BEAT * 15);
+        hosts.iter().for_each(|host| world.apply(alone_in_file(*host)));
+        world.run_for(BEAT * 30);
+        assert_eq!((fenced(&world).len(), world.kernel.exclusion.changes.len()), (0, 1), "{hosts:?}, seed {seed}");
+        cut(&mut world, A, B);
+        world.run_for(BEAT * 200);
+        never_twice(&world);
+        assert!(world.kernel.trace.show().contains("has not been seen to end"), "{hosts:?}, seed {seed}");
+    }
+}
+
+#[test]
+fn one_of_two_hosts_that_has_ended_is_taken_out_and_does_no_harm_when_it_is_back() {
+    let ways = [(Fault::StopDaemon(B), 0), (Fault::PowerLoss(B), 1)];
+    for (seed, (loss, calls)) in (0..LONG_SEEDS).flat_map(|seed| ways.clone().map(|way| (seed, way))) {
+        let mut world = equal_pair(seed);
+        world.apply(loss);
+        world.run_for(BEAT * 20);
+        world.apply(alone_in_file(A));
+        world.run_for(BEAT * 5);
+        assert_eq!(world.voters_in_force(A).unwrap(), ["a"], "seed {seed}");
+        world.apply(Fault::Boot(B));
+        world.run_for(BEAT * 100);
+        world.apply(alone_in_file(B));
+        world.run_for(BEAT * 10);
+        restart(&mut world, B);
+        world.run_for(BEAT * 100);
+        assert_eq!((fenced(&world).len(), world.kernel.exclusion.changes.len()), (calls, 1), "seed {seed}");
+    }
+}
+
+#[test]
+fn a_host_that_could_not_be_turned_off_is_not_taken_for_off_by_later_daemons() {
+    for seed in 0..LONG_SEEDS {
+        let mut world = equal_pair(seed);
+        [A, B].into_iter().for_each(|host| set_fence(&mut world, host, Behaviour::Fails(1), BEAT));
+        cut(&mut world, A, B);
+        for _ in 0..2 {
+            world.run_for(BEAT * 20);
+            restart(&mut world, A);
+        }
+        world.run_for(BEAT * 20);
+        world.apply(alone_in_file(A));
+        world.run_for(BEAT * 20);
+        assert_eq!(world.voters_in_force(A).unwrap(), ["a", "b"], "seed {seed}");
+        assert_eq!(world.kernel.exclusion.changes.len(), 1, "it ran all the time, seed {seed}");
+    }
+}

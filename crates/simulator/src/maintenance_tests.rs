@@ -1,0 +1,230 @@
+//! Something goes wrong in the midst of an administrator's work: a pause, a switchover, a change of the nodes or of the script.
+
+use std::time::Duration;
+
+use hastmon_core::types::Role;
+use hastmon_core::wire::reply::SwitchoverReply;
+
+use crate::cluster::{Cluster, Node};
+use crate::kernel::faults::{Fault, Whom};
+use crate::kernel::ids::HostId;
+use crate::kernel::scripts::{Behaviour, Mood};
+use crate::trace::Detail;
+use crate::world::World;
+
+const A: HostId = HostId(0);
+const B: HostId = HostId(1);
+const C: HostId = HostId(2);
+const D: HostId = HostId(3);
+const BEAT: Duration = Duration::from_secs(1);
+const SEEDS: u64 = 4;
+
+/// So many hosts that can run it, in a file of `node` lines.
+fn hosts(count: usize) -> Cluster {
+    let nodes = ["a", "b", "c", "d"].map(|name| Node::new(name, Role::Secondary));
+    Cluster { lines: true, ..Cluster::new(&nodes[..count]).with_lease() }
+}
+
+/// It has run on `a` for some time.
+fn running(cluster: &Cluster, seed: u64) -> World {
+    let mut world = cluster.build(seed, Detail::Story);
+    world.until(BEAT * 80, "it runs on a", |world| world.runs_on(A));
+    let anywhere = world.kernel.rng.between((BEAT * 12, BEAT * 13));
+    world.run_for(anywhere);
+    world
+}
+
+/// One after the other, with time to sink in.
+fn in_turn(world: &mut World, faults: impl IntoIterator<Item = Fault>) {
+    for fault in faults {
+        world.apply(fault);
+        world.run_for(BEAT * 5);
+    }
+}
+
+fn file(cluster: &Cluster, host: HostId, nodes: &[HostId]) -> Fault {
+    Fault::Voters(host, 1, Box::new(cluster.config_with(host.0, |node| nodes.contains(&HostId(node)))))
+}
+
+/// Where it was started, in this order.
+fn starts(world: &World) -> Vec<HostId> {
+    world.kernel.exclusion.changes.iter().filter(|(.., runs)| *runs).map(|(_, host, _)| *host).collect()
+}
+
+/// It runs on `a` without a daemon, by the kept votes of `a` and `b`, and `b` is replaced by a new host.
+fn kept_by_a_lost_vote(seed: u64) -> World {
+    let mut world = running(&hosts(3), seed);
+    let pause = [Fault::PowerLoss(C), Fault::PauseResource(A, None), Fault::StopDaemon(A), Fault::Boot(C)];
+    in_turn(&mut world, pause.into_iter().chain([Fault::PowerLoss(B), Fault::LoseRecords(B)]));
+    world
+}
+
+#[test]
+fn a_host_that_is_new_in_a_pause_gives_no_vote_until_all_know_of_its_end() {
+    for seed in 0..SEEDS {
+        let mut world = kept_by_a_lost_vote(seed);
+        in_turn(&mut world, [Fault::Boot(B), Fault::ResumeResource(C)]);
+        world.run_for(BEAT * 60);
+        in_turn(&mut world, [Fault::StartDaemon(A)]);
+        world.run_for(BEAT * 10);
+        assert_eq!(starts(&world), [A], "seed {seed}");
+        world.apply(Fault::PowerLoss(A));
+        world.until(BEAT * 5, "it is taken over as ever", |world| world.runs_on(B));
+    }
+}
+
+/// The new host has never heard of a pause, and nothing can tell it.
+#[test]
+fn what_has_run_on_without_a_daemon_is_stopped_when_another_node_holds_the_lease() {
+    for seed in 0..SEEDS {
+        let mut world = kept_by_a_lost_vote(seed);
+        in_turn(&mut world, [Fault::ResumeResource(C), Fault::Boot(B)]);
+        world.until(BEAT * 10, "it runs twice", |world| world.kernel.exclusion.running().len() == 2);
+        world.run_for(BEAT * 5);
+        world.apply(Fault::StartDaemon(A));
+        world.until(BEAT, "it is stopped on a", |world| !world.runs_on(A));
+        world.run_for(BEAT * 20);
+        assert_eq!((starts(&world).len(), world.role(A)), (2, Some(Role::Secondary)), "seed {seed}");
+    }
+}
+
+#[test]
+fn a_paused_primary_that_boots_starts_nothing_beside_one_that_was_forced() {
+    for seed in 0..SEEDS * 2 {
+        let mut world = running(&hosts(3), seed);
+        let faults = [Fault::PauseResource(A, None), Fault::PowerLoss(A), Fault::ResumeResource(B), Fault::Force(B)];
+        in_turn(&mut world, faults);
+        // It hears the other standby first.
+        world.apply(Fault::Slow(B, A, BEAT / 50));
+        world.apply(Fault::Boot(A));
+        world.run_for(BEAT * 20);
+        assert_eq!(starts(&world), [A, B], "seed {seed}");
+        assert!(!world.kernel.trace.show().contains("c daemon       role changed from secondary"), "seed {seed}");
+    }
+}
+
+#[test]
+fn the_last_node_takes_a_new_one_though_another_has_failed_meanwhile() {
+    let (cluster, all) = (Cluster { spare: vec![3], ..hosts(4) }, [A, B, C, D]);
+    for seed in 0..SEEDS {
+        let mut world = running(&cluster, seed);
+        in_turn(&mut world, [Fault::Boot(D), file(&cluster, A, &all), file(&cluster, B, &all), Fault::PowerLoss(A)]);
+        world.apply(file(&cluster, C, &all));
+        world.until(BEAT * 10, "it runs again", |world| !world.kernel.exclusion.running().is_empty());
+    }
+}
+
+#[test]
+fn the_node_that_runs_what_is_paused_is_not_taken_out_of_the_file() {
+    let (cluster, others) = (hosts(4), [B, C, D]);
+    for seed in 0..SEEDS {
+        let mut world = running(&cluster, seed);
+        in_turn(&mut world, [Fault::PauseResource(A, None)]);
+        in_turn(&mut world, others.map(|host| file(&cluster, host, &others)));
+        in_turn(&mut world, [Fault::StopDaemon(A), Fault::ResumeResource(B), Fault::StartDaemon(A)]);
+        in_turn(&mut world, [Fault::StopDaemon(A)]);
+        assert_eq!(starts(&world), [A, B], "seed {seed}");
+    }
+}
+
+#[test]
+fn a_switchover_is_over_when_the_worker_dies_that_stops_for_it() {
+    for (seed, asked_on) in (0..SEEDS).zip([A, B].into_iter().cycle()) {
+        let mut world = running(&hosts(3), seed);
+        world.apply(Fault::SetMood(A, Box::new(Mood { stop_takes: (BEAT / 2, BEAT / 2), ..Mood::good() })));
+        world.apply(Fault::Switchover(asked_on, Some(B)));
+        world.run_for(BEAT / 4);
+        in_turn(&mut world, [Fault::KillWorker(A)]);
+        let answer = world.daemon(asked_on).and_then(|daemon| daemon.answer.as_ref()).expect("it is answered");
+        assert!(SwitchoverReply::decode(answer).unwrap().outcome.is_err(), "seed {seed}");
+        in_turn(&mut world, [Fault::Switchover(asked_on, Some(B))]);
+        assert!(world.runs_on(B), "seed {seed}");
+    }
+}
+
+#[test]
+fn a_primary_that_was_taken_over_while_it_changed_its_script_does_not_take_it_back() {
+    for seed in 0..SEEDS {
+        let mut world = running(&hosts(3), seed);
+        world.apply(Fault::SetMood(A, Box::new(Mood { stop_takes: (BEAT / 2, BEAT / 2), ..Mood::good() })));
+        world.apply(Fault::Reload(A));
+        world.run_for(BEAT / 4);
+        world.apply(Fault::Freeze(A, Whom::Daemon));
+        world.run_for(BEAT * 10);
+        world.apply(Fault::Thaw(A));
+        world.run_for(BEAT * 20);
+        assert_eq!((starts(&world), world.role(A)), (vec![A, B], Some(Role::Secondary)), "seed {seed}");
+    }
+}
+
+#[test]
+fn a_standby_whose_status_hangs_lets_a_sound_one_go_first() {
+    for seed in 0..SEEDS {
+        let mut world = running(&hosts(3), seed);
+        world.apply(Fault::SetMood(B, Box::new(Mood { status: Behaviour::Hangs, ..Mood::good() })));
+        world.run_for(BEAT * 40);
+        world.apply(Fault::PowerLoss(A));
+        world.until(BEAT * 5, "it runs on c", |world| world.runs_on(C));
+    }
+}
+
+#[test]
+fn a_new_one_of_two_hosts_takes_over_as_soon_as_it_has_heard_the_primary() {
+    let cluster = Cluster { fence: Some(" fence /bin/fence\n"), ..hosts(2) };
+    for seed in 0..SEEDS {
+        let mut world = running(&cluster, seed);
+        in_turn(&mut world, [Fault::PowerLoss(B), Fault::LoseRecords(B), Fault::Boot(B)]);
+        world.apply(Fault::Switchover(A, Some(B)));
+        world.until(BEAT, "it runs on b", |world| world.runs_on(B));
+    }
+}
+
+/// Two hosts with a fence script have bound their votes for a minute.
+#[test]
+fn a_node_that_is_restarted_with_the_nodes_of_the_others_votes_at_once() {
+    let (cluster, all) = (Cluster { fence: Some(" fence /bin/fence\n"), spare: vec![2, 3], ..hosts(4) }, [A, B, C, D]);
+    for seed in 0..SEEDS {
+        let mut world = running(&cluster, seed);
+        in_turn(&mut world, [C, A, B].map(|host| file(&cluster, host, &all[..3])).into_iter().chain([Fault::Boot(C)]));
+        in_turn(&mut world, [Fault::Boot(D), file(&cluster, A, &all), file(&cluster, C, &all)]);
+        world.apply(Fault::KillDaemon(B));
+        world.apply(file(&cluster, B, &all));
+        in_turn(&mut world, [Fault::StartDaemon(B)]);
+        assert_eq!(world.voters_in_force(B).unwrap().len(), 4, "seed {seed}");
+    }
+}
+
+fn troubles(world: &mut World, host: HostId) -> String {
+    world.status(host).unwrap().troubles.iter().map(|trouble| format!("{}\n", trouble.text)).collect()
+}
+
+#[test]
+fn all_say_that_the_status_of_a_standby_hangs_and_do_not_blame_its_machine() {
+    let mut world = running(&hosts(3), 0);
+    world.apply(Fault::SetMood(B, Box::new(Mood { status: Behaviour::Hangs, ..Mood::good() })));
+    world.run_for(BEAT * 120);
+    for host in [A, B] {
+        let told = troubles(&mut world, host);
+        assert!(told.contains("take over: its script does not work: status"), "{host:?}: {told}");
+    }
+    assert_eq!(world.status(B).unwrap().lateness, None);
+}
+
+#[test]
+fn a_primary_says_that_it_waits_for_its_script_to_take_note_of_the_role() {
+    let mut world = running(&hosts(3), 0);
+    world.apply(Fault::SetMood(B, Box::new(Mood { notices: Behaviour::Hangs, ..Mood::good() })));
+    in_turn(&mut world, [Fault::Switchover(A, Some(B))]);
+    let waits = world.status(B).unwrap().waits;
+    assert!(waits.as_ref().is_some_and(|waits| waits.contains("the event `role`")), "{waits:?}");
+}
+
+#[test]
+fn a_primary_says_who_refuses_its_vote_for_other_nodes() {
+    let (cluster, all) = (Cluster { spare: vec![3], ..hosts(4) }, [A, B, C, D]);
+    let mut world = running(&cluster, 0);
+    in_turn(&mut world, [Fault::Boot(D), file(&cluster, A, &all), file(&cluster, B, &all)]);
+    let status = world.status(A).unwrap();
+    assert!(status.lacking.iter().any(|(node, why)| node == "c" && why.contains("gives no vote")), "{status:?}");
+    assert_eq!(status.may_fail, Some(0));
+}

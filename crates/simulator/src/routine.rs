@@ -1,0 +1,97 @@
+//! Ordinary days of a cluster with the defaults of a file of `node` lines: one chore after the other, each as soon as `status` has no trouble to tell
+//! on any node. Storms ask that nothing runs twice. Here it is asked, too, that nothing is interrupted and nobody turned off beyond what the manual says.
+
+use hastmon_core::types::Role;
+
+use crate::agenda::Time;
+use crate::chores::{Admin, Chore, Price};
+use crate::cluster::{Cluster, Node};
+use crate::kernel::ids::HostId;
+use crate::rng::Rng;
+use crate::trace::Detail;
+use crate::world::World;
+
+/// In one run.
+const CHORES: usize = 24;
+/// After a chore `status` has nothing to tell any more within so many heartbeats.
+const WELL_WITHIN: u32 = 100;
+/// It tells of a chore within so many: a node that hears the primary speaks at every third.
+const TOLD_WITHIN: u32 = 4;
+/// The next chore comes up to so many heartbeats after that.
+const IDLE_BEATS: u32 = 16;
+
+/// Two to five hosts, of which up to two come and go.
+fn random_cluster(rng: &mut Rng) -> Cluster {
+    let more = ["c", "d", "e"].map(|name| Node::new(name, rng.pick(&[Role::Secondary, Role::Watchdog])));
+    let mut nodes = vec![Node::new("a", Role::Secondary), Node::new("b", Role::Secondary)];
+    nodes.extend(&more[..rng.pick(&[0, 1, 1, 1, 2, 3])]);
+    let stay = 2 + rng.index(nodes.len() - 1);
+    let fence = rng.percent(if stay == 2 { 70 } else { 30 }).then_some(" fence /bin/fence\n");
+    let spare = (stay..nodes.len()).collect();
+    Cluster { lines: true, fence, spare, drift_ppm: 200, ..Cluster::new(&nodes).with_lease() }
+}
+
+/// One run, and what was promised and not kept in it. It ends with the first chore of which that is so.
+pub(crate) fn one(seed: u64, detail: Detail) -> (World, Vec<String>) {
+    let mut rng = Rng::new(seed ^ 0xda11_da11);
+    let cluster = random_cluster(&mut rng);
+    let voters = (0..cluster.nodes.len()).filter(|at| !cluster.spare.contains(at)).map(HostId).collect();
+    let mut world = cluster.build(seed, detail);
+    world.kernel.fences.on_again = Some(rng.between((cluster.heartbeat * 2, cluster.heartbeat * 30)));
+    let mut admin = Admin { rng, cluster, voters, edition: 0 };
+    let mut broken = Vec::from_iter(wait_until_well(&mut world, &admin).err());
+    for _ in 0..CHORES {
+        let (true, &[runner]) = (broken.is_empty(), world.kernel.exclusion.running()) else { break };
+        let (since, chore) = (world.now(), admin.rng.pick(&Chore::ALL));
+        world.kernel.trace.tell(since, "####", || format!("==== {chore:?}"));
+        let price = admin.carry_out(&mut world, chore, runner);
+        let trouble = wait_until_well(&mut world, &admin).err();
+        world.run_for(admin.beats(IDLE_BEATS));
+        let what = trouble.into_iter().chain(too_dear(&world, since, price));
+        broken.extend(what.map(|what| format!("{chore:?} at {:.6}: {what}", since.as_secs_f64())));
+    }
+    broken.extend(world.kernel.exclusion.broken());
+    (world, broken)
+}
+
+/// What it has cost since then beyond this price.
+fn too_dear(world: &World, since: Time, price: Price) -> Option<String> {
+    let mut fenced = world.kernel.fences.done.iter().filter(|(at, ..)| *at >= since);
+    if let Some((_, by, whom)) = fenced.find(|(.., whom)| Some(*whom) != price.fenced) {
+        return Some(format!("{by:?} has turned {whom:?} off"));
+    }
+    let changes = world.kernel.exclusion.changes.iter().filter(|(at, ..)| *at >= since);
+    match (&changes.map(|(at, ..)| *at).collect::<Vec<_>>()[..], price.interruption) {
+        ([], _) => None,
+        (&[stopped, started], Some(most)) => {
+            let took = started - stopped;
+            (took > most).then(|| format!("it was interrupted for {took:.3?}, and {most:.3?} were promised"))
+        }
+        (changes, _) => Some(format!("it was stopped and started at {changes:.3?}")),
+    }
+}
+
+/// Waits as an administrator does; says what `status` tells for too long.
+fn wait_until_well(world: &mut World, admin: &Admin) -> Result<(), String> {
+    let beat = admin.cluster.heartbeat;
+    world.run_for(beat * TOLD_WITHIN);
+    let mut told = None;
+    for _ in 0..WELL_WITHIN {
+        told = admin.voters.iter().find_map(|host| Some(format!("{host:?} says: {}", trouble(world, admin, *host)?)));
+        if told.is_none() {
+            break;
+        }
+        world.run_for(beat);
+    }
+    told.map_or(Ok(()), Err)
+}
+
+/// What `status` tells first of what is not as it should be.
+fn trouble(world: &mut World, admin: &Admin, host: HostId) -> Option<String> {
+    let Some(detail) = world.status(host) else { return Some("nothing".to_string()) };
+    // Without the other one of two nothing is taken over, and that is said for good.
+    let is_bare = admin.voters.len() == 2 && admin.cluster.fence.is_none();
+    let mut troubles = detail.troubles.into_iter().map(|trouble| trouble.text);
+    let trouble = troubles.find(|text| !(is_bare && text.contains("take over")));
+    trouble.or_else(|| (!is_bare && detail.may_fail.unwrap_or(0) == 0).then(|| "no node may fail".to_string()))
+}
