@@ -138,7 +138,8 @@ impl Worker {
     /// In a frame of its own, and boxed: it is large, and a process keeps each page of stack that it has used once.
     #[inline(never)]
     fn of(now: Instant, assignment: Assignment) -> Box<Self> {
-        let Assignment { node, resource, role, changed_from, replaces, lease, in_haste, names: _ } = assignment;
+        let Assignment { node, resource, role, changed_from, replaces, lease, in_haste, is_one_of_many, names: _ } =
+            assignment;
         let mut guardian = Guardian::new(&resource);
         if in_haste && lease.is_none() {
             // For what one that died has left running, under a lease that nobody renews.
@@ -153,7 +154,7 @@ impl Worker {
             last_status: None,
             statuses: Vec::new(),
             status_took: Duration::ZERO,
-            spacing: Spacing::default(),
+            spacing: Spacing::new(is_one_of_many),
             output: Vec::new(),
             failures: Failures::default(),
             not_ready: None,

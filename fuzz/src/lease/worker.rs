@@ -44,6 +44,7 @@ pub(crate) fn worker(data: &[u8]) {
         replaces: None,
         lease: Some(lease),
         in_haste: true,
+        is_one_of_many: true,
         names: Names::default(),
     };
     let (worker, actions) = Worker::new(START, assignment);

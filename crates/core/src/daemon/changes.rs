@@ -62,6 +62,7 @@ impl Daemon {
         let mut changes = Changes::default();
         self.digest = config.digest();
         let wanted = core::mem::take(&mut config.resources);
+        self.common.resources = wanted.len();
         // Votes that it has given lie there: another directory is taken up by a daemon that starts, after they were moved.
         if config.statedir != self.config.statedir {
             let asked = core::mem::replace(&mut config.statedir, self.config.statedir.clone());

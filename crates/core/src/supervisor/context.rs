@@ -18,6 +18,8 @@ pub(crate) struct Common {
     /// Differs from start to start of the daemon.
     pub(super) seed: u64,
     next_id: u64,
+    /// How many the configuration has.
+    pub(crate) resources: usize,
     pub(crate) pace: Pace,
     /// When another node was heard to have begun with one of those that wait for their turn there: it gets on with them.
     pub(super) turn_came_elsewhere: Option<Instant>,

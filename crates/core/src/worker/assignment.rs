@@ -31,6 +31,8 @@ pub struct Assignment {
     pub lease: Option<LeasePart>,
     /// What may run must be stopped before a lease is over, whether this worker has a part in it or only stops what another has left running.
     pub in_haste: bool,
+    /// The node has so many resources that their scripts could be what keeps it busy.
+    pub is_one_of_many: bool,
     /// What the names of the other nodes stand for, as far as that is known: a lease does not wait for a name service.
     pub names: Names,
 }

@@ -23,24 +23,20 @@ pub(crate) struct Spacing {
     quickest: Duration,
     /// It is called at every so manyth heartbeat.
     beats: u32,
+    most_beats: u32,
     not_before: Instant,
     /// Until then the machine is known to be busy, also where no call has been quick.
     busy_until: Instant,
 }
 
-impl Default for Spacing {
-    fn default() -> Self {
-        Self {
-            answer: None,
-            quickest: Duration::MAX,
-            beats: 1,
-            not_before: Instant::default(),
-            busy_until: Instant::default(),
-        }
-    }
-}
-
 impl Spacing {
+    /// Of few resources each is called at every heartbeat, however long that takes.
+    pub(crate) fn new(is_one_of_many: bool) -> Self {
+        let (not_before, busy_until) = Default::default();
+        let most_beats = if is_one_of_many { MOST_BEATS } else { 1 };
+        Self { answer: None, quickest: Duration::MAX, beats: 1, most_beats, not_before, busy_until }
+    }
+
     /// A call has ended. How much later the next one comes than it would otherwise. `answer`: what the script has said, if it came to that.
     pub(crate) fn note(
         &mut self,
@@ -57,7 +53,7 @@ impl Spacing {
             took > heartbeat / NOTABLE_PARTS && (took / SLOW_TIMES > self.quickest || now - took < self.busy_until);
         let most = u32::try_from(LONGEST.as_nanos() / heartbeat.as_nanos().max(1)).unwrap_or(MOST_BEATS);
         let beats = if is_slow { self.beats * 2 } else { self.beats / 2 };
-        self.beats = beats.clamp(1, most.clamp(1, MOST_BEATS));
+        self.beats = beats.clamp(1, most.clamp(1, self.most_beats));
         let later = heartbeat * (self.beats - 1);
         self.not_before = now + later;
         later
@@ -85,7 +81,7 @@ mod tests {
 
     #[test]
     fn slow_calls_come_further_apart_and_quick_ones_closer_again() {
-        let mut spacing = Spacing::default();
+        let mut spacing = Spacing::new(true);
         let mut later = |took| spacing.note(START, took, RUNS, s(1)).as_secs();
         assert_eq!([ms(5), ms(100), ms(5)].map(&mut later), [0; 3], "what is no news");
         assert_eq!([ms(300), s(1), s(2)].map(&mut later), [1, 3, 7]);
@@ -97,14 +93,14 @@ mod tests {
 
     #[test]
     fn a_machine_that_was_busy_from_the_first_call_on_is_spared_too() {
-        let mut spacing = Spacing::default();
+        let mut spacing = Spacing::new(true);
         spacing.note_late(START, ms(200), s(1));
         assert_eq!([1, 2, 9, 10].map(|at| spacing.note(START + s(at), ms(900), RUNS, s(1)).as_secs()), [1, 3, 1, 0]);
     }
 
     #[test]
     fn a_script_that_is_always_slow_is_called_as_ever() {
-        let mut spacing = Spacing::default();
+        let mut spacing = Spacing::new(true);
         assert_eq!([s(3), s(4), s(3)].map(|took| spacing.note(START, took, RUNS, s(1))), [s(0); 3]);
         // Nor has a heartbeat of an hour anything to spare.
         assert_eq!([ms(1), s(900)].map(|took| spacing.note(START, took, RUNS, s(3600))), [s(0); 2]);
@@ -112,7 +108,7 @@ mod tests {
 
     #[test]
     fn a_service_whose_check_takes_longer_than_to_say_that_it_is_stopped_is_called_as_ever() {
-        let mut spacing = Spacing::default();
+        let mut spacing = Spacing::new(true);
         let answers = [(ms(5), Some(State::Stopped)), (ms(0), None), (ms(300), RUNS), (ms(300), RUNS)];
         assert_eq!(answers.map(|(took, answer)| spacing.note(START, took, answer, s(1))), [s(0); 4]);
     }
