@@ -32,6 +32,7 @@ pub(crate) fn worker(data: &[u8]) {
         pause: Pause::default(),
         must_stop: false,
         has_held: how & 16 == 16,
+        voters_before: None,
         unasked: (how & 8 == 8).then(|| hastmon_core::lease::Unasked::Off("b".to_string())),
         in_force: std::collections::BTreeMap::new(),
         highest: 0,

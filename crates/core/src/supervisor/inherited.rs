@@ -1,10 +1,11 @@
-//! A lease goes on by the same votes under the next daemon, and when two nodes are to become three. Decides when the nodes of the file take their
+//! A lease goes on by the same votes under the next daemon or worker, and when two nodes are to become three. Decides when the nodes of the file take their
 //! place: as soon as the voter of this node may go by them.
 
 use alloc::string::ToString;
 
 use super::{Context, Supervisor};
 use crate::fence::is_pair;
+use crate::lease::voter::Voter;
 use crate::lease::{Unasked, Voters};
 use crate::succession::Counted;
 use crate::time::Instant;
@@ -24,6 +25,15 @@ impl Supervisor {
             self.peers.fence.listen_for(now, &me, &self.settings);
             self.peers.fence.note_end(node, true);
         }
+    }
+
+    /// For a worker that takes the place of one with the lease in the midst of a change of the nodes: the others may not have the new file yet.
+    pub(super) fn voters_of_lease(&self, now: Instant) -> Option<Voters> {
+        let holds = self.role == Role::Primary && self.lease_until.is_some_and(|until| now < until);
+        let is_changing =
+            |voter: &&Voter| voter.unproven().is_none() && voter.voters().difference(voter.configured()).len() == 1;
+        let before = self.peers.voter().filter(|_| holds && self.next.voters.is_none()).filter(is_changing);
+        before.map(|voter| voter.voters().clone())
     }
 
     /// After a reload: a primary does not tell of a third node before the other one of two has it in its file.

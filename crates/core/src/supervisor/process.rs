@@ -104,12 +104,14 @@ impl Supervisor {
         self.worker = Process::Running(id);
         self.latest = Latest::new(cx.now, self.program().clone(), role == Role::Primary);
         self.note_alive(cx.now);
+        let voters_before = self.voters_of_lease(cx.now);
         let stood_for = self.next.stood_for.as_deref().filter(|_| role == Role::Primary);
         let off = self.peers.fence.off().map(|node| Unasked::Off(node.to_string()));
         let lease = (!self.is_legacy()).then(|| LeasePart {
             grant: self.next.grant.take().filter(|_| role == Role::Primary),
             keep_until: self.lease_until.filter(|_| role == Role::Primary || self.ends.left_running.is_some()),
             promised: None,
+            voters_before,
             has_held: self.next.has_held && role == Role::Primary,
             force: core::mem::take(&mut self.next.force) && role == Role::Primary,
             seed: cx.common.seed ^ id.0.wrapping_mul(SEED_STEP),

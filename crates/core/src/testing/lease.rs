@@ -118,6 +118,7 @@ impl Cluster {
             pause,
             must_stop: false,
             has_held: false,
+            voters_before: None,
             unasked: None,
             in_force: [].into(),
             highest: 0,

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::order::Order;
 use crate::config::{Address, Resource};
-use crate::lease::{Grant, Unasked};
+use crate::lease::{Grant, Unasked, Voters};
 use crate::names::Names;
 use crate::pause::Pause;
 use crate::time::{Duration, Instant};
@@ -90,6 +90,8 @@ pub struct LeasePart {
     pub promised: Option<Duration>,
     /// This node has had the lease in the role that it has: it does not ask for it back from a node that has taken over since.
     pub has_held: bool,
+    /// The voters by which that lease was won, while those of the file are not in force yet.
+    pub voters_before: Option<Voters>,
     /// An operator answers for starting without a majority.
     pub force: bool,
     /// Any number, another one for each worker: candidates that have split the votes go apart by it.

@@ -134,7 +134,11 @@ struct Candidacy {
 impl Members {
     pub(crate) fn new(now: Instant, base: &Base, role: Role, part: &LeasePart) -> Self {
         let resource = &base.resource;
-        let mut claim = Claim::new(&base.node, Voters::of(resource), terms(resource));
+        let (voters, new_voters) = match part.voters_before.clone() {
+            Some(before) => (before, Some(Voters::of(resource))),
+            None => (Voters::of(resource), None),
+        };
+        let mut claim = Claim::new(&base.node, voters, terms(resource));
         match part.grant {
             Some(grant) if now < grant.until => claim.resume(grant),
             // This process was slow to begin: it asks again, and the votes are bound to this node.
@@ -170,7 +174,7 @@ impl Members {
             refusals: BTreeMap::new(),
             told_refusals: None,
             given_back: None,
-            new_voters: None,
+            new_voters,
             left: None,
             kept_by: None,
             in_force: part.in_force.clone(),
@@ -478,17 +482,25 @@ impl Members {
     /// kept votes alone still carry waits for the end of the pause as well, where fewer than a majority of the new ones keep theirs.
     fn adopt_voters(&mut self, now: Instant) {
         let Some(new) = &self.new_voters else { return };
+        // One that comes back may have its vote bound to the holder of its time.
+        let would_vote = |heard: &Heard| {
+            heard.voters == new.digest() && heard.bound.as_deref().is_none_or(|to| to == self.claim.me())
+        };
         let is_ready = |member: &&Member| {
-            member.node.as_ref().is_some_and(|node| new.contains(node))
-                && member.heard.as_ref().is_some_and(|heard| heard.voters == new.digest())
+            member.node.as_ref().is_some_and(|node| new.contains(node)) && member.heard.as_ref().is_some_and(would_vote)
         };
         let ready = self.list.iter().filter(is_ready).count() + usize::from(new.contains(self.claim.me()));
-        if self.claim.epoch().is_some() && ready < new.majority() {
+        let may_run = self.claim.epoch().is_some() || (self.role == Role::Primary && self.keep_until.is_some());
+        if may_run && ready < new.majority() {
             return;
         }
         let mut next = self.claim.clone();
         next.reconfigure(new.clone(), self.claim.wanted());
         if next.until() >= self.claim.until() || !self.claim.holds(now) {
+            if may_run && next.voters() != self.claim.voters() {
+                // The voters take them into force with that, also for the next daemon here.
+                self.next_beat = now;
+            }
             (self.claim, self.new_voters) = (next, None);
         }
     }

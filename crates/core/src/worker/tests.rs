@@ -424,6 +424,7 @@ fn who_is_to_run_the_resource_or_must_stop_it_waits_behind_nobody_that_stands_by
             pause,
             must_stop,
             has_held: false,
+            voters_before: None,
             unasked: None,
             in_force: [].into(),
             highest: 0,
