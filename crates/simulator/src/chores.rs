@@ -3,11 +3,13 @@
 
 use std::time::Duration;
 
+use hastmon_core::config::Config;
 use hastmon_core::timing;
 
 use crate::cluster::Cluster;
 use crate::kernel::faults::{Fault, Whom};
 use crate::kernel::ids::HostId;
+use crate::kernel::scripts::Mood;
 use crate::rng::Rng;
 use crate::world::World;
 
@@ -21,6 +23,7 @@ pub(crate) enum Chore {
     FillDisk,
     ChangeTimes,
     ChangeNodes,
+    ChangeScript,
     Pause,
     Switchover,
     ResourceDies,
@@ -34,7 +37,7 @@ pub(crate) enum Chore {
 }
 
 impl Chore {
-    pub(crate) const ALL: [Self; 16] = [
+    pub(crate) const ALL: [Self; 17] = [
         Self::RestartOne,
         Self::RestartAll,
         Self::KillWorker,
@@ -43,6 +46,7 @@ impl Chore {
         Self::FillDisk,
         Self::ChangeTimes,
         Self::ChangeNodes,
+        Self::ChangeScript,
         Self::Pause,
         Self::Switchover,
         Self::ResourceDies,
@@ -55,18 +59,26 @@ impl Chore {
 }
 
 /// What a chore may cost.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Price {
-    /// The resource runs nowhere, once, and for no longer than this.
-    pub(crate) interruption: Option<Duration>,
-    /// This host may be turned off.
-    pub(crate) fenced: Option<HostId>,
+    /// So many times the resource runs nowhere,
+    pub(crate) interruptions: usize,
+    /// for no longer than this in all.
+    pub(crate) lasting: Duration,
+    /// These hosts may be turned off.
+    pub(crate) fenced: Vec<HostId>,
 }
 
-/// What scripts and messages take when a resource is moved.
+impl Price {
+    pub(crate) const fn once(lasting: Duration) -> Self {
+        Self { interruptions: 1, lasting, fenced: Vec::new() }
+    }
+}
+
+/// What messages and new workers take when a resource is moved.
 const HAND_OVER: Duration = Duration::from_millis(200);
 /// The longest that a daemon is away when it is started again.
-const RESTART: Duration = Duration::from_millis(100);
+pub(crate) const RESTART: Duration = Duration::from_millis(100);
 /// A pause is known to all after so many heartbeats; hastmonctl waits for that.
 const PAUSE_BEATS: u32 = 4;
 /// A reload is taken within so many heartbeats after the last change.
@@ -91,14 +103,19 @@ impl Admin {
         let host = if self.rng.percent(40) { runner } else { self.rng.pick(&self.voters) };
         let lasts = self.beats(LASTS_BEATS);
         let is_pair = self.voters.len() == 2;
-        let (moves, none) = (Price { interruption: Some(HAND_OVER), fenced: None }, Price::default());
+        let (moves, none) = (Price::once(self.hand_over()), Price::default());
         match chore {
             Chore::RestartOne => self.restart(world, &[host]),
             Chore::RestartAll => self.restart(world, &self.voters.clone()),
             Chore::KillWorker => world.apply(Fault::KillWorker(host)),
             Chore::FreezeWorker => during(world, lasts, [(Fault::Freeze(host, Whom::Workers), Fault::Thaw(host))]),
             Chore::FillDisk => during(world, lasts, [(Fault::DiskFull(host, true), Fault::DiskFull(host, false))]),
-            Chore::ChangeTimes => self.change_times(world),
+            Chore::ChangeTimes => self.change_all(world, Fault::Retime),
+            Chore::ChangeScript => {
+                self.change_all(world, Fault::Reload);
+                // A new daemon has to learn the epoch first.
+                return Price::once(self.hand_over() + self.cluster.heartbeat);
+            }
             Chore::ChangeNodes => return self.change_nodes(world, runner),
             Chore::Pause => self.pause(world, host, lasts),
             Chore::Switchover => {
@@ -107,10 +124,10 @@ impl Admin {
             }
             Chore::ResourceDies => {
                 world.apply(Fault::ResourceDies(runner));
-                return Price { interruption: Some(self.cluster.heartbeat * 2 + HAND_OVER), ..none };
+                return Price::once(self.cluster.heartbeat * 2 + self.hand_over());
             }
             Chore::Stop => {
-                during(world, lasts + HAND_OVER, [(Fault::StopDaemon(host), Fault::StartDaemon(host))]);
+                during(world, lasts + self.hand_over(), [(Fault::StopDaemon(host), Fault::StartDaemon(host))]);
                 return if host == runner { moves } else { none };
             }
             // Each of two votes is needed.
@@ -128,10 +145,41 @@ impl Admin {
         none
     }
 
+    /// What a mishap may have kept from being heard is typed again.
+    pub(crate) fn finish(&self, world: &mut World, chore: Chore) {
+        let has_left = |host: &HostId| !self.voters.contains(host);
+        (0..self.cluster.nodes.len())
+            .map(HostId)
+            .filter(has_left)
+            .for_each(|host| world.apply(Fault::StopDaemon(host)));
+        for host in &self.voters {
+            world.run_for(self.cluster.heartbeat * 2);
+            match chore {
+                Chore::Pause => world.apply(Fault::ResumeResource(*host)),
+                Chore::ChangeNodes => {
+                    self.reload(world, *host, &world.kernel.host(*host).config.clone(), Fault::Hangup(*host))
+                }
+                _ => {}
+            }
+        }
+    }
+
+    /// A reload that is refused is typed again.
+    fn reload(&self, world: &mut World, host: HostId, config: &Config, change: Fault) {
+        world.until_or(self.cluster.heartbeat * RETRY_BEATS, |world| world.would_take(host, config));
+        world.apply(change);
+    }
+
     /// Any time up to so many heartbeats, and often a short one.
     pub(crate) fn beats(&mut self, most: u32) -> Duration {
         let most = self.cluster.heartbeat * self.rng.pick(&[1, most.div_ceil(8), most]);
         self.rng.between((Duration::from_millis(1), most))
+    }
+
+    /// What it takes at most to stop the resource on one host, and start it on another.
+    pub(crate) fn hand_over(&self) -> Duration {
+        let Mood { stop_takes, start_takes, status_takes, notices_take, .. } = self.cluster.mood;
+        HAND_OVER + stop_takes.1 + start_takes.1 + status_takes.1 * 3 + notices_take.1 * 5
     }
 
     fn others(&self, host: HostId) -> Vec<HostId> {
@@ -164,21 +212,20 @@ impl Admin {
                 world.apply(Fault::KillDaemon(*host));
                 world.at(world.now() + RESTART, Fault::StartDaemon(*host));
             }
-            let change = change(*host);
-            if let (Fault::Voters(_, _, config), false) = (&change, restarts) {
-                // A reload that is refused is typed again.
-                world.until_or(self.cluster.heartbeat * RETRY_BEATS, |world| world.would_take(*host, config));
+            match &change(*host) {
+                change @ Fault::Voters(_, _, config) if !restarts => self.reload(world, *host, config, change.clone()),
+                change => world.apply(change.clone()),
             }
-            world.apply(change);
             world.run_for(RESTART + self.beats(LASTS_BEATS));
         }
     }
 
-    fn change_times(&mut self, world: &mut World) {
+    /// The same change in every file, also of hosts that come later.
+    fn change_all(&mut self, world: &mut World, change: fn(HostId) -> Fault) {
         let off = (0..self.cluster.nodes.len()).map(HostId).filter(|host| !self.voters.contains(host));
-        off.for_each(|host| world.apply(Fault::Retime(host)));
+        off.for_each(|host| world.apply(change(host)));
         let hosts = self.in_turn();
-        self.bring_file(world, &hosts, Fault::Retime);
+        self.bring_file(world, &hosts, change);
     }
 
     /// One of the hosts that may come and go does so.
@@ -217,7 +264,7 @@ impl Admin {
         for fault in [Fault::StopDaemon, Fault::StartDaemon] {
             for host in &stopped {
                 world.apply(fault(*host));
-                world.run_for(HAND_OVER + self.beats(8));
+                world.run_for(self.hand_over() + self.beats(8));
             }
             world.run_for(lasts / 2);
         }
@@ -246,9 +293,12 @@ impl Admin {
             }
             world.run_for(lasts);
             world.apply(Fault::Boot(host));
+            // Without a record it waits, and does not say so while it hears a primary.
+            world.run_for(if chore == Chore::NewHost && others.len() > 1 { takeover } else { Duration::ZERO });
         }
-        let interruption = (lost == runner).then_some(takeover + self.cluster.heartbeat + HAND_OVER);
-        Price { interruption, fenced: Some(lost).filter(|lost| *lost == runner || others.len() == 1) }
+        let price = Price::once(takeover + self.cluster.heartbeat + self.hand_over());
+        let price = if lost == runner { price } else { Price::default() };
+        Price { fenced: Vec::from_iter((lost == runner || others.len() == 1).then_some(lost)), ..price }
     }
 }
 

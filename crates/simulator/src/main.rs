@@ -10,7 +10,7 @@
 //! - [`daemon_process`], [`beginner`], [`worker_process`]: the shells around the state machines, as in the program;
 //! - [`kernel`]: what is around the processes: hosts, their disks and scripts, the network;
 //! - [`proof`]: many random runs with the lease; `campaign`: the same with protocol 0, in tests; `traps`: stories for single rules;
-//! - [`routine`], with [`chores`]: ordinary days, on which nothing is interrupted without need;
+//! - [`routine`], with [`chores`] and [`mishaps`]: ordinary days, on which nothing is interrupted without need;
 //! - [`kernel::exclusion`]: where the resource runs, and whether ever twice;
 //! - [`agenda`], [`rng`], [`trace`]: time, chance and memory.
 
@@ -23,6 +23,7 @@ mod cluster;
 mod daemon_process;
 mod forgetful;
 mod kernel;
+mod mishaps;
 #[cfg(test)]
 mod plans;
 mod process;

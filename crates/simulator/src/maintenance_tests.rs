@@ -228,3 +228,39 @@ fn a_primary_says_who_refuses_its_vote_for_other_nodes() {
     assert!(status.lacking.iter().any(|(node, why)| node == "c" && why.contains("gives no vote")), "{status:?}");
     assert_eq!(status.may_fail, Some(0));
 }
+
+/// The primary of two hosts never rests, and calls it itself.
+#[test]
+fn a_status_that_has_become_slower_is_still_called_at_each_heartbeat() {
+    let mut world = running(&Cluster { fence: Some(" fence /bin/fence\n"), ..hosts(2) }, 0);
+    world.apply(Fault::SetMood(A, Box::new(Mood { status_takes: (BEAT / 5, BEAT / 5), ..Mood::good() })));
+    for _ in 0..3 {
+        world.run_for(BEAT * 37);
+        world.apply(Fault::ResourceDies(A));
+        world.until(BEAT * 3 / 2, "it is started again", |world| world.runs_on(A));
+    }
+}
+
+#[test]
+fn a_worker_that_is_killed_between_the_reloads_for_a_new_node_costs_nothing() {
+    let (cluster, all) = (Cluster { spare: vec![3], ..hosts(4) }, [A, B, C, D]);
+    for seed in 0..SEEDS {
+        let mut world = running(&cluster, seed);
+        in_turn(&mut world, [Fault::Boot(D), file(&cluster, A, &all), Fault::KillWorker(A)]);
+        in_turn(&mut world, [B, C].map(|host| file(&cluster, host, &all)));
+        assert_eq!((starts(&world), world.voters_in_force(A).unwrap().len()), (vec![A], 4), "seed {seed}");
+    }
+}
+
+#[test]
+fn a_node_that_joins_with_a_vote_for_another_one_on_disk_costs_nothing() {
+    let (cluster, all) = (hosts(3), [A, B, C]);
+    for seed in 0..SEEDS {
+        let mut world = running(&cluster, seed);
+        let leaves = [Fault::StopDaemon(C), file(&cluster, A, &[A, B]), file(&cluster, B, &[A, B])];
+        in_turn(&mut world, leaves.into_iter().chain([Fault::Switchover(A, Some(B))]));
+        world.apply(Fault::StartDaemon(C));
+        in_turn(&mut world, [B, A].map(|host| file(&cluster, host, &all)));
+        assert_eq!(starts(&world), [A, B], "seed {seed}");
+    }
+}

@@ -1,18 +1,24 @@
 //! Ordinary days of a cluster with the defaults of a file of `node` lines: one chore after the other, each as soon as `status` has no trouble to tell
 //! on any node. Storms ask that nothing runs twice. Here it is asked, too, that nothing is interrupted and nobody turned off beyond what the manual says.
 
+use std::time::Duration;
+
 use hastmon_core::types::Role;
 
 use crate::agenda::Time;
 use crate::chores::{Admin, Chore, Price};
 use crate::cluster::{Cluster, Node};
 use crate::kernel::ids::HostId;
+use crate::kernel::scripts::Mood;
+use crate::mishaps::Mishap;
 use crate::rng::Rng;
 use crate::trace::Detail;
 use crate::world::World;
 
 /// In one run.
 const CHORES: usize = 24;
+/// In so many of a hundred something else goes wrong.
+const MISHAPS: u64 = 30;
 /// After a chore `status` has nothing to tell any more within so many heartbeats.
 const WELL_WITHIN: u32 = 100;
 /// It tells of a chore within so many: a node that hears the primary speaks at every third.
@@ -28,7 +34,16 @@ fn random_cluster(rng: &mut Rng) -> Cluster {
     let stay = 2 + rng.index(nodes.len() - 1);
     let fence = rng.percent(if stay == 2 { 70 } else { 30 }).then_some(" fence /bin/fence\n");
     let spare = (stay..nodes.len()).collect();
-    Cluster { lines: true, fence, spare, drift_ppm: 200, ..Cluster::new(&nodes).with_lease() }
+    let takes = |most_ms| (Duration::from_millis(5), Duration::from_millis(most_ms));
+    let slow = Mood {
+        start_takes: takes(4_000),
+        stop_takes: takes(400),
+        status_takes: takes(200),
+        notices_take: takes(100),
+        ..Mood::good()
+    };
+    let mood = if rng.percent(40) { slow } else { Mood::good() };
+    Cluster { lines: true, mood, fence, spare, drift_ppm: 200, ..Cluster::new(&nodes).with_lease() }
 }
 
 /// One run, and what was promised and not kept in it. It ends with the first chore of which that is so.
@@ -38,37 +53,44 @@ pub(crate) fn one(seed: u64, detail: Detail) -> (World, Vec<String>) {
     let voters = (0..cluster.nodes.len()).filter(|at| !cluster.spare.contains(at)).map(HostId).collect();
     let mut world = cluster.build(seed, detail);
     world.kernel.fences.on_again = Some(rng.between((cluster.heartbeat * 2, cluster.heartbeat * 30)));
+    world.strict = true;
     let mut admin = Admin { rng, cluster, voters, edition: 0 };
     let mut broken = Vec::from_iter(wait_until_well(&mut world, &admin).err());
     for _ in 0..CHORES {
         let (true, &[runner]) = (broken.is_empty(), world.kernel.exclusion.running()) else { break };
         let (since, chore) = (world.now(), admin.rng.pick(&Chore::ALL));
         world.kernel.trace.tell(since, "####", || format!("==== {chore:?}"));
-        let price = admin.carry_out(&mut world, chore, runner);
+        let was_pair = admin.voters.len() == 2;
+        let mishap = admin.rng.percent(MISHAPS).then(|| Mishap::plan(&mut world, &mut admin, runner));
+        let mut price = admin.carry_out(&mut world, chore, runner);
+        if let Some((mishap, ends)) = mishap {
+            world.run_for(ends.saturating_sub(world.now()));
+            admin.finish(&mut world, chore);
+            price = mishap.raise(&world, &admin, price, (runner, was_pair));
+        }
         let trouble = wait_until_well(&mut world, &admin).err();
         world.run_for(admin.beats(IDLE_BEATS));
-        let what = trouble.into_iter().chain(too_dear(&world, since, price));
-        broken.extend(what.map(|what| format!("{chore:?} at {:.6}: {what}", since.as_secs_f64())));
+        let with = mishap.map_or(String::new(), |(mishap, _)| format!(" with {mishap:?}"));
+        let what = trouble.into_iter().chain(too_dear(&world, since, &price));
+        broken.extend(what.map(|what| format!("{chore:?}{with} at {:.6}: {what}", since.as_secs_f64())));
     }
     broken.extend(world.kernel.exclusion.broken());
     (world, broken)
 }
 
 /// What it has cost since then beyond this price.
-fn too_dear(world: &World, since: Time, price: Price) -> Option<String> {
+fn too_dear(world: &World, since: Time, price: &Price) -> Option<String> {
     let mut fenced = world.kernel.fences.done.iter().filter(|(at, ..)| *at >= since);
-    if let Some((_, by, whom)) = fenced.find(|(.., whom)| Some(*whom) != price.fenced) {
+    if let Some((_, by, whom)) = fenced.find(|(.., whom)| !price.fenced.contains(whom)) {
         return Some(format!("{by:?} has turned {whom:?} off"));
     }
     let changes = world.kernel.exclusion.changes.iter().filter(|(at, ..)| *at >= since);
-    match (&changes.map(|(at, ..)| *at).collect::<Vec<_>>()[..], price.interruption) {
-        ([], _) => None,
-        (&[stopped, started], Some(most)) => {
-            let took = started - stopped;
-            (took > most).then(|| format!("it was interrupted for {took:.3?}, and {most:.3?} were promised"))
-        }
-        (changes, _) => Some(format!("it was stopped and started at {changes:.3?}")),
+    let changes: Vec<Time> = changes.map(|(at, ..)| *at).collect();
+    if changes.len() % 2 == 1 || changes.len() > price.interruptions * 2 {
+        return Some(format!("it was stopped and started at {changes:.3?}"));
     }
+    let (took, most) = (changes.chunks(2).map(|span| span[1] - span[0]).sum::<Duration>(), price.lasting);
+    (took > most).then(|| format!("it was interrupted for {took:.3?}, and {most:.3?} were promised"))
 }
 
 /// Waits as an administrator does; says what `status` tells for too long.
