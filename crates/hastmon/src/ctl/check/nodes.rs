@@ -61,6 +61,16 @@ pub(super) fn why_not_reload(listed: &[String], detail: &Detail) -> Option<Strin
     if changes.is_empty() || detail.voters == 0 {
         return None;
     }
+    if let (2, 1, [other]) = (in_force.len(), wanted.len(), &changes[..]) {
+        // Whether it was seen to end is known to the daemon alone.
+        return (detail.in_reach == Some(2))
+            .then(|| format!("{other} runs hastmon, and could go on alone as well. Next: stop hastmon on {other}"));
+    }
+    if let Some((holder, _)) = detail.kept.as_ref().filter(|(holder, votes)| *votes > 0 && !wanted.contains(holder)) {
+        return Some(format!(
+            "it is paused on {holder}, which the file does not have. Next: hastmonctl resume, then move it away"
+        ));
+    }
     if let Some(in_reach) = detail.in_reach.filter(|in_reach| *in_reach < detail.needed) {
         return Some(format!(
             "the nodes cannot change while {in_reach} of {} are in reach, and {} are needed. Next: start hastmon on the others. Where too many are \
@@ -168,6 +178,16 @@ mod tests {
         assert!(why.contains("1 of 3 are in reach") && why.contains("hastmon(8)"), "{why}");
         let originals = Detail { voters: 0, ..alone };
         assert_eq!(why_not_reload(&other, &originals), None);
+    }
+
+    #[test]
+    fn a_node_is_not_taken_out_while_it_could_go_on_by_itself() {
+        let pair = |in_reach| Detail { in_reach: Some(in_reach), needed: 2, ..detail(&["a", "b"], &[], &[]) };
+        assert!(why_not_reload(&listed(&["a"]), &pair(2)).unwrap().ends_with("Next: stop hastmon on b"));
+        assert_eq!(why_not_reload(&listed(&["a"]), &pair(1)), None);
+        let paused = Detail { kept: Some(("b".into(), 3)), ..detail(&["a", "b", "w"], &[], &[]) };
+        assert!(why_not_reload(&listed(&["a", "w"]), &paused).unwrap().contains("paused on b"));
+        assert_eq!(why_not_reload(&listed(&["a", "b"]), &paused), None);
     }
 
     #[test]

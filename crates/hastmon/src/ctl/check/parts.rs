@@ -24,7 +24,7 @@ pub(super) fn look(resource: &Resource, node: &str, places: &Places, found: &mut
     if resource.kill_timeout.is_none() && stop < SHORT_STOP && parts.iter().any(asks) {
         let place = parts.iter().find(|part| asks(part)).map_or(String::new(), |part| place_of(places, name, part));
         found.warning(format!(
-            "{place}{name}: a unit or process that has not ended after half of stop_timeout, {stop:?}, is killed: set `stop_timeout` if it needs longer, \
+            "{place}{name}: a unit or process is killed before stop_timeout, {stop:?}, is over: set `stop_timeout` if it needs longer, \
              as databases do"
         ));
     }

@@ -46,7 +46,7 @@ pub(super) fn replace(control: &Path, entries: &[Entry<ResourceStatus>], options
     let about = about(control);
     let pid = about.as_ref().and_then(|about| store::used_by(Path::new(&about.statedir)));
     let Some(started) = pid.and_then(|pid| Started::find(pid).ok()) else {
-        return refuse(sysexits::UNAVAILABLE, &unknown(pid, options));
+        return refuse(sysexits::UNAVAILABLE, &unknown(pid, options, about.is_some_and(|about| about.leaves)));
     };
     if !started.is_replaced {
         return done(&format!(
@@ -71,12 +71,17 @@ pub(super) fn replace(control: &Path, entries: &[Entry<ResourceStatus>], options
     Ok(code)
 }
 
-/// Where the system does not tell how a process was started.
-fn unknown(pid: Option<u32>, options: &str) -> String {
+/// Where the system does not tell how a process was started, or an older daemon which one it is. `leaves`: it can leave what runs.
+fn unknown(pid: Option<u32>, options: &str, leaves: bool) -> String {
     let shown = pid.map_or(String::new(), |pid| format!(" (ps -ww -o args= -p {pid})"));
+    let steps = match leaves {
+        true => format!("hastmonctl leave{options} && hastmon{options}"),
+        false => format!(
+            "hastmonctl pause all{options}\n  kill it, and wait until it has ended\n  hastmon{options}\n  hastmonctl resume all{options}"
+        ),
+    };
     format!(
-        "no service manager has started the hastmon that runs here, and its options cannot be read. With those that it has{shown}:\n  \
-         hastmonctl leave{options} && hastmon{options}"
+        "no service manager has started the hastmon that runs here, and its options cannot be read. With those that it has{shown}:\n  {steps}"
     )
 }
 
@@ -204,6 +209,8 @@ mod tests {
             let told = why(line, leaves).unwrap();
             assert!(parts.iter().all(|part| told.contains(part)) && told.contains(typed), "{line}: {told}");
         }
-        assert!(unknown(Some(17), " -n a").ends_with("-p 17):\n  hastmonctl leave -n a && hastmon -n a"));
+        assert!(unknown(Some(17), " -n a", true).ends_with("-p 17):\n  hastmonctl leave -n a && hastmon -n a"));
+        let of_an_old_one = unknown(None, " -n a", false);
+        assert!(of_an_old_one.contains("pause all -n a\n") && !of_an_old_one.contains("leave"), "{of_an_old_one}");
     }
 }
