@@ -125,6 +125,12 @@ impl Switchover {
             _ => {}
         }
         if role == Role::Primary {
+            if !self.is_stopped {
+                // Nobody knows since when it does not run: all of that time counts as an interruption.
+                (self.is_stopped, self.is_released) = (true, true);
+                self.steps.push((format!("asked {from}"), Duration::ZERO));
+                self.step(now, format!("{from} was not heard to stop it, and has lost the lease"));
+            }
             self.on_released_to_us(now);
             if !core::mem::replace(&mut self.is_primary, true) {
                 self.step(now, "this node holds the lease".to_string());
