@@ -283,8 +283,8 @@ pub enum Event {
     },
     /// Another node holds a later lease, though that of this node was not over by its clock: that stood still.
     #[error(
-        "{by} has taken over (epoch {epoch}), though the lease here is not over by the clock of this host: either that stood still (was \
-         this host paused?), or an operator has forced {by} (--force)"
+        "{by} has taken over (epoch {epoch}), while this node still counted as primary: it was away or stood still (was this host paused?), or \
+         an operator has forced {by} (--force)"
     )]
     LeaseTaken {
         /// Which node.

@@ -81,7 +81,7 @@ impl Members {
         let may_start = may_start && base.not_ready.is_none();
         let pause = base.heartbeat() * 3 / 4;
         let is_early = |candidacy: &Candidacy| candidacy.claimed_at.is_some_and(|at| now.since(at) < pause);
-        if self.role != Role::Primary || !may_start || self.candidacy.as_ref().is_none_or(is_early) {
+        if self.role != Role::Primary || self.has_held || !may_start || self.candidacy.as_ref().is_none_or(is_early) {
             return;
         }
         if self.lacks_the_holders_lease_alone(now, base)
