@@ -114,8 +114,10 @@ pub struct Supervisor {
     /// Nodes that a primary has missed for long.
     missed: Missed,
     nowhere: Nowhere,
-    /// What has run since before the pause, where the configuration has something else by now: nothing is stopped or started while it lasts.
-    runs_before_pause: Option<Program>,
+    /// What runs where the configuration has something else by now: nothing is exchanged during a pause, nor when it could not be stopped.
+    runs_as_before: Option<Program>,
+    /// The file has made a witness of this node, or a node of a witness, and that has had to wait.
+    is_to_follow_file: bool,
 }
 
 #[derive(Debug)]
@@ -167,13 +169,14 @@ impl Supervisor {
             notes: Notes::default(),
             missed: Missed::default(),
             nowhere: Nowhere::default(),
-            runs_before_pause: None,
+            runs_as_before: None,
+            is_to_follow_file: false,
         }
     }
 
     /// What starts, stops and looks at the resource now.
     pub(crate) fn program(&self) -> &Program {
-        self.runs_before_pause.as_ref().unwrap_or(&self.settings.exec)
+        self.runs_as_before.as_ref().unwrap_or(&self.settings.exec)
     }
 
     /// The configuration in force.
@@ -229,6 +232,11 @@ impl Supervisor {
         self.ends.stays
     }
 
+    /// The role is one in which nothing runs, and `stop` is tried again and again.
+    pub(crate) const fn is_left_running(&self) -> bool {
+        matches!(self.role, Role::Init | Role::Watchdog) && self.ends.left_running.is_some() && self.ends.must_stop
+    }
+
     /// The daemon stops, or the resource has left the configuration.
     pub(crate) const fn is_leaving(&self) -> bool {
         self.leaving
@@ -266,6 +274,7 @@ impl Supervisor {
         self.mind_voters_of_before(cx);
         self.mind_watch(cx);
         self.mind_pause(cx);
+        self.follow_file(cx);
         self.mind_silence(cx);
         self.mind_fence(cx);
         self.mind_turn(cx.now);

@@ -264,3 +264,76 @@ fn a_node_that_joins_with_a_vote_for_another_one_on_disk_costs_nothing() {
         assert_eq!(starts(&world), [A, B], "seed {seed}");
     }
 }
+
+fn set_stop(world: &mut World, host: HostId, stop: Behaviour) {
+    world.apply(Fault::SetMood(host, Box::new(Mood { stop, ..Mood::good() })));
+}
+
+/// The script that the worker of a host has been given.
+fn script(world: &World, host: HostId) -> String {
+    world.workers(host).last().unwrap().core.resource().exec.to_string()
+}
+
+#[test]
+fn what_could_not_be_stopped_for_a_new_script_stays_with_the_old_one() {
+    for (seed, retry) in (0..SEEDS).zip([Fault::Hangup(A), Fault::Switchover(A, Some(B))].into_iter().cycle()) {
+        let mut world = running(&hosts(3), seed);
+        set_stop(&mut world, A, Behaviour::Fails(1));
+        in_turn(&mut world, [Fault::Reload(A)]);
+        world.run_for(BEAT * 20);
+        assert_eq!((starts(&world), script(&world, A)), (vec![A], "/bin/web".to_string()), "seed {seed}");
+        assert!(troubles(&mut world, A).contains("goes on with the script or parts of before"), "seed {seed}");
+        set_stop(&mut world, A, Behaviour::Works);
+        in_turn(&mut world, [retry]);
+        assert_eq!((starts(&world).len(), script(&world, A)), (2, "/bin/web.new".to_string()), "seed {seed}");
+        assert!(!troubles(&mut world, A).contains("stop has failed"), "seed {seed}");
+    }
+}
+
+#[test]
+fn a_node_in_the_role_init_says_that_it_could_not_stop() {
+    let mut world = running(&hosts(3), 0);
+    set_stop(&mut world, A, Behaviour::Fails(1));
+    in_turn(&mut world, [Fault::Operator(A, Role::Init)]);
+    for _ in 0..20 {
+        world.run_for(BEAT * 7 / 10);
+        assert_eq!(troubles(&mut world, A), "stop has failed, it may still run here\n");
+    }
+    set_stop(&mut world, A, Behaviour::Works);
+    world.run_for(BEAT * 10);
+    assert_eq!(troubles(&mut world, A), "");
+}
+
+#[test]
+fn a_node_that_the_file_has_made_a_witness_becomes_one_as_soon_as_it_may() {
+    let moved = (A, None, Fault::Switchover(A, Some(B)));
+    for (host, before, after) in [moved, (B, Some(Fault::PauseResource(A, None)), Fault::ResumeResource(A))] {
+        let mut world = running(&hosts(3), 0);
+        in_turn(&mut world, before);
+        let role = world.role(host);
+        world.kernel.host_mut(host).config.resources[0].role_on_start = Role::Watchdog;
+        in_turn(&mut world, [Fault::Hangup(host)]);
+        assert_eq!(world.role(host), role, "{host:?}");
+        in_turn(&mut world, [after]);
+        assert_eq!((world.role(host), world.kernel.exclusion.running().len()), (Some(Role::Watchdog), 1), "{host:?}");
+    }
+}
+
+#[test]
+fn a_switchover_does_not_count_a_host_that_is_lost_as_one_that_stops() {
+    let mut world = running(&hosts(3), 0);
+    world.apply(Fault::PowerLoss(A));
+    in_turn(&mut world, [Fault::Switchover(B, Some(B))]);
+    let steps = SwitchoverReply::decode(world.daemon(B).unwrap().answer.as_ref().unwrap()).unwrap().steps;
+    assert_eq!(steps[0], ("asked a".to_string(), Duration::ZERO));
+    assert!(steps[1].0.contains("a was not heard to stop it") && steps[1].1 > BEAT * 2, "{steps:?}");
+}
+
+#[test]
+fn where_an_operator_has_to_take_over_all_say_so_when_the_primary_is_lost() {
+    let mut world = Cluster { fence: Some(" auto_takeover off\n"), ..hosts(3) }.build(0, Detail::Story);
+    world.run_for(BEAT);
+    in_turn(&mut world, [Fault::Operator(A, Role::Primary), Fault::Hangup(A), Fault::PowerLoss(A), Fault::Hangup(B)]);
+    let told = troubles(&mut world, B);
+    assert!(told.contains("no primary: auto_takeover is off"), "{told}");
+}

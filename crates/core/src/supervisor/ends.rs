@@ -191,6 +191,7 @@ impl Supervisor {
         };
         match exit {
             WorkerExit::Farewell(_) => {
+                self.mind_exchange();
                 let is_left = had_it_in_hand && stop_failed && nobody_follows;
                 self.ends.left_running = is_left.then(|| self.latest.exec.clone());
             }

@@ -82,7 +82,7 @@ impl Supervisor {
         if let Some(id) = self.worker() {
             cx.out.push(Action::Order { id, order: Order::Pause(pause) });
         }
-        if !self.is_paused() && self.runs_before_pause.take().is_some() {
+        if !self.is_paused() && self.runs_as_before.take().is_some() {
             self.event(cx, Event::Reconfigured { restart: true, after_pause: false });
             self.exchange_program(cx);
         }

@@ -13,7 +13,7 @@ use crate::lease::voter::Voter;
 use crate::lease::{FOR_EVER, Voters};
 use crate::pause::{Flag, PauseRecord, TOO_LONG};
 use crate::succession::Waiting;
-use crate::types::Role;
+use crate::types::{Role, State};
 use crate::worker::order::Order;
 
 impl Supervisor {
@@ -146,16 +146,17 @@ impl Supervisor {
             self.give_role(cx, role, RoleReason::Start);
             return;
         }
-        if settings == self.settings {
+        if settings == self.settings && !self.could_not_exchange() {
             return;
         }
         self.peers.reconfigure(cx.now, &self.settings, &settings, self.next.highest);
         self.go_on_as_one_of_two();
         let runs = Some(self.program().clone()).filter(|_| self.role != Role::Init);
         let restart = runs.as_ref().is_some_and(|runs| *runs != settings.exec);
-        let follows = self.follows_file(&settings);
+        let is_witness = |settings: &Resource| settings.role_on_start == Role::Watchdog;
+        self.is_to_follow_file ^= is_witness(&self.settings) != is_witness(&settings) && !self.is_legacy();
         self.settings = settings;
-        self.runs_before_pause = None;
+        self.runs_as_before = None;
         if restart && self.is_paused() {
             self.note_program(cx, runs);
         } else {
@@ -165,8 +166,7 @@ impl Supervisor {
             // Starts in vain say nothing of what is to be started now.
             self.hold_off_until = None;
         }
-        if let Some(role) = follows {
-            self.set_role(cx, role, RoleReason::Start);
+        if self.follow_file(cx) {
             return;
         }
         // It was silent by the settings before. Its lease ends when it ends: that is no sign of life.
@@ -178,23 +178,46 @@ impl Supervisor {
         }
     }
 
-    /// The role that a node gets when the file makes a witness of it, or a node of a witness, unless it was given another one since. What runs is left
-    /// where it is.
-    fn follows_file(&self, next: &Resource) -> Option<Role> {
-        let is_changed = (self.settings.role_on_start == Role::Watchdog) != (next.role_on_start == Role::Watchdog);
-        match (self.role, next.role_on_start) {
-            _ if !is_changed || self.is_paused() || self.is_legacy() => None,
-            (Role::Secondary, Role::Watchdog) => Some(Role::Watchdog),
-            (Role::Watchdog, Role::Secondary | Role::Primary) => Some(Role::Secondary),
-            _ => None,
+    /// The file makes a witness of a node, or a node of a witness; says whether it has got another role by that now. What runs is left where it is until
+    /// it is moved, and no role changes during a pause.
+    pub(super) fn follow_file(&mut self, cx: &mut Context<'_>) -> bool {
+        let waits = self.is_paused() || self.switchover.is_some() || !self.is_settled();
+        if waits
+            || (self.role, self.settings.role_on_start) == (Role::Primary, Role::Watchdog)
+            || !core::mem::take(&mut self.is_to_follow_file)
+        {
+            return false;
         }
+        let role = match (self.role, self.settings.role_on_start) {
+            (Role::Secondary, Role::Watchdog) => Role::Watchdog,
+            (Role::Watchdog, Role::Secondary | Role::Primary) => Role::Secondary,
+            _ => return false,
+        };
+        self.set_role(cx, role, RoleReason::Start);
+        true
     }
 
     /// What is paused runs on as it is: another script would not find it.
     fn note_program(&mut self, cx: &mut Context<'_>, runs: Option<Program>) {
-        self.runs_before_pause = runs.filter(|runs| *runs != self.settings.exec);
-        if self.runs_before_pause.is_some() {
+        self.runs_as_before = runs.filter(|runs| *runs != self.settings.exec);
+        if self.runs_as_before.is_some() {
             self.event(cx, Event::Reconfigured { restart: false, after_pause: true });
+        }
+    }
+
+    /// What runs here is of a configuration of before, because its `stop` has failed.
+    pub(crate) const fn could_not_exchange(&self) -> bool {
+        self.runs_as_before.is_some() && !self.is_paused()
+    }
+
+    /// A worker has ended in order. What it could not stop stays in the care of the script that has started it: the new one would not find it.
+    pub(super) fn mind_exchange(&mut self) {
+        let state = self.report.as_ref().map(|report| report.state);
+        let is_old = self.latest.exec != self.settings.exec;
+        if state == Some(State::Failed) && is_old && matches!(self.role, Role::Primary | Role::Secondary) {
+            self.runs_as_before = Some(self.latest.exec.clone());
+        } else if state == Some(State::Stopped) && self.could_not_exchange() {
+            self.runs_as_before = None;
         }
     }
 

@@ -660,6 +660,7 @@ impl Subject<'_> {
         let count = self.supervisor.complaints(self.now);
         let follows = match self.supervisor.is_legacy() {
             true => format!("a secondary that hears {} takes over", timing::complaints_needed(settings)),
+            false if !settings.auto_takeover => "auto_takeover is off, so an operator has to take over".to_string(),
             false => "secondaries take over by themselves".to_string(),
         };
         let first = format!(

@@ -217,21 +217,28 @@ fn not_fenced(supervisor: &Supervisor) -> Option<String> {
     Some(format!("{node} could not be turned off, and that is tried again (hastmonctl history --resource {name})"))
 }
 
+/// What follows from a `stop` that has failed here.
+fn not_stopped(supervisor: &Supervisor) -> Option<&'static str> {
+    if supervisor.is_left_running() || supervisor.report().is_some_and(|report| report.state == State::Failed) {
+        return Some("stop has failed, it may still run here");
+    }
+    let is_old = "stop has failed, so this node goes on with the script or parts of before: mend that, and type hastmonctl reload again";
+    supervisor.could_not_exchange().then_some(is_old)
+}
+
 /// What is not as it should be: that it is paused, then the gravest first.
 fn troubles(now: Instant, supervisor: &Supervisor, detail: &Detail, whereabouts: &Whereabouts) -> Vec<Trouble> {
     let role = supervisor.role();
     let paused = paused_by(detail);
+    let mut troubles =
+        Vec::from_iter(not_stopped(supervisor).map(|text| Trouble { is_grave: true, text: text.to_string() }));
     if role == Role::Init {
-        return paused.into_iter().collect();
+        return paused.into_iter().chain(troubles).collect();
     }
     let state = supervisor.report().map(|report| report.state);
-    let mut troubles = Vec::new();
     let mut add = |is_grave: bool, text: String| troubles.push(Trouble { is_grave, text });
     let failed_starts = failed_starts(now, supervisor, detail);
     failed_starts.iter().for_each(|failed| add(true, failed.clone()));
-    if state == Some(State::Failed) {
-        add(true, "stop has failed, it may still run here".to_string());
-    }
     if detail.runs_on.is_none() && role == Role::Primary {
         add(true, format!("primary, state {}", state.unwrap_or(State::Unknown)));
     }
@@ -245,6 +252,9 @@ fn troubles(now: Instant, supervisor: &Supervisor, detail: &Detail, whereabouts:
         }
         Whereabouts::Unknown => add(true, "not known here whether it runs elsewhere".to_string()),
         Whereabouts::Nowhere if role == Role::Primary => {}
+        Whereabouts::Nowhere if !supervisor.settings().auto_takeover && detail.voters > 0 => {
+            add(true, "no primary: auto_takeover is off, an operator has to take over".to_string());
+        }
         Whereabouts::Nowhere => add(true, "no primary".to_string()),
     }
     if let Some(times) = detail.ended {
