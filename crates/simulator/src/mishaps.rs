@@ -37,7 +37,7 @@ impl Mishap {
         (mishap, at + lasts)
     }
 
-    /// What a chore may cost with it. When that began it ran on `runner`, and there were two hosts, or more.
+    /// What a chore may cost with it. When that began it ran on `runner`; `was_pair`: there have been two hosts alone.
     pub(crate) fn raise(
         self,
         world: &World,

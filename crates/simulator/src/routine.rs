@@ -56,11 +56,13 @@ pub(crate) fn one(seed: u64, detail: Detail) -> (World, Vec<String>) {
     world.strict = true;
     let mut admin = Admin { rng, cluster, voters, edition: 0 };
     let mut broken = Vec::from_iter(wait_until_well(&mut world, &admin).err());
+    let mut was_pair = false;
     for _ in 0..CHORES {
         let (true, &[runner]) = (broken.is_empty(), world.kernel.exclusion.running()) else { break };
         let (since, chore) = (world.now(), admin.rng.pick(&Chore::ALL));
         world.kernel.trace.tell(since, "####", || format!("==== {chore:?}"));
-        let was_pair = admin.voters.len() == 2;
+        // Records of that time bind for as long as they did then.
+        was_pair |= admin.voters.len() == 2;
         let mishap = admin.rng.percent(MISHAPS).then(|| Mishap::plan(&mut world, &mut admin, runner));
         let mut price = admin.carry_out(&mut world, chore, runner);
         if let Some((mishap, ends)) = mishap {
