@@ -138,10 +138,9 @@ impl Members {
             base.tell(ToDaemon::HandOverRefused(format!("{node} does not hand it over: {why}")));
         }
         let yields = why_yield(now, base, &self.claim, &heard, member).filter(|_| self.role == Role::Primary);
-        if !matches!(yields, Some(News::Forced { .. }))
-            && let Some(holder) = later_holder(&self.claim, member.node.as_deref(), &heard)
-            && self.claim.lose(now)
-        {
+        let is_forced = matches!(yields, Some(News::Forced { .. }));
+        let later = later_holder(&self.claim, member.node.as_deref(), &heard).filter(|_| !is_forced);
+        if let Some(holder) = later.filter(|_| self.claim.lose(now)) {
             self.news.push(News::Gone { holder, epoch: heard.epoch });
         }
         if self.has_held && self.claim.epoch().is_none() && has_taken_over(member, &heard) {
@@ -156,8 +155,7 @@ impl Members {
             member.script_knows = true;
             base.call(now, Hook::Connect, "connected to a secondary");
         }
-        let verdict = heard.verdict.clone();
-        let is_asked = verdict.is_some();
+        let (verdict, is_asked) = (heard.verdict.clone(), heard.verdict.is_some());
         if let Some(pause) = heard.pause.as_ref().filter(|pause| pause.is_newer_than(base.flag.pause())) {
             base.tell(ToDaemon::PauseHeard(pause.clone()));
         }
@@ -173,8 +171,7 @@ impl Members {
         if let Some(node) = member.node.clone().filter(|_| heard.in_force != 0) {
             self.in_force.insert(node, heard.in_force);
         }
-        let (highest, was_silent) = (heard.epoch, member.heard.replace(heard).is_none());
-        let node = member.node.clone();
+        let (node, highest, was_silent) = (member.node.clone(), heard.epoch, member.heard.replace(heard).is_none());
         if kept_for_us {
             self.give_back_kept(base, link, highest);
         }
