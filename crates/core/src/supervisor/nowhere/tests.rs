@@ -92,3 +92,12 @@ fn nobody_is_alarmed_in_the_moment_of_a_late_takeover() {
     bench.set_role(Role::Primary);
     assert_eq!(told_in(&mut bench, 2, State::Stopped, &lease), None);
 }
+
+#[test]
+fn a_watchdog_raises_no_alarm_while_a_primary_waits_for_its_turn() {
+    let mut bench = of(Role::Watchdog, "");
+    let lease = LeaseReport { turn_awaited: true, in_reach: 3, voters: 3, ..LeaseReport::default() };
+    assert_eq!(told_in(&mut bench, 600, State::Unknown, &lease), None);
+    let lease = LeaseReport { turn_awaited: false, ..lease };
+    assert!(told_in(&mut bench, 600, State::Unknown, &lease).is_some());
+}
