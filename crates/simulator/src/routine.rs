@@ -117,6 +117,7 @@ fn trouble(world: &mut World, admin: &Admin, host: HostId) -> Option<String> {
     let is_bare = admin.voters.len() == 2 && admin.cluster.fence.is_none();
     let mut troubles = detail.troubles.into_iter().map(|trouble| trouble.text);
     // Nothing has to be done about a resource that has died often, and stays up by now.
-    let trouble = troubles.find(|text| !(is_bare && text.contains("take over")) && !text.contains("does not stay up"));
+    let is_expected = |text: &str| text.contains("does not stay up") || (is_bare && text.contains("take over"));
+    let trouble = troubles.find(|text| !is_expected(text));
     trouble.or_else(|| (!is_bare && detail.may_fail.unwrap_or(0) == 0).then(|| "no node may fail".to_string()))
 }
