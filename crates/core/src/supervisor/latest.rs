@@ -12,6 +12,8 @@ pub(super) struct Latest {
     pub(super) acts_as_primary: bool,
     /// It has a process. Until then it waits for others of this node to begin.
     pub(super) is_started: bool,
+    /// The node has so many resources that it may be late for their sake.
+    pub(super) is_one_of_many: bool,
     /// It is being killed: it takes a while to be gone.
     pub(super) is_killed: bool,
     /// When it was heard of last, or began to be expected to speak.

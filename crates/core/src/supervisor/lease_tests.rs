@@ -297,6 +297,26 @@ fn a_primarys_worker_that_is_frozen_is_killed_before_its_lease_ends() {
 }
 
 #[test]
+fn a_silent_worker_that_is_one_of_many_has_until_the_end_of_its_lease() {
+    for (others, is_killed_early) in [(0, true), (40, false)] {
+        let mut config = lease_config(&["b", "c"], "", "");
+        let first = config.resources[0].clone();
+        let other = |at| crate::config::Resource { name: alloc::format!("other{at}"), ..first.clone() };
+        config.resources.extend((0..others).map(other));
+        let mut bench = DaemonBench::without_record(config);
+        bench.set_role(Role::Primary);
+        bench.worker_begins();
+        let lease = LeaseReport { runs_until: Some(bench.now + s(2)), ..held(&bench) };
+        bench.reports(State::Run, Some(lease));
+        let killed = |bench: &DaemonBench| bench.actions.iter().any(|action| matches!(action, Action::KillWorker(_)));
+        bench.wait(ms(1_999));
+        assert_eq!(killed(&bench), is_killed_early, "beside {others}");
+        bench.wait(ms(100));
+        assert!(killed(&bench), "beside {others}");
+    }
+}
+
+#[test]
 fn a_node_that_the_file_makes_a_witness_is_one_and_so_the_other_way_round() {
     let of = |role: &str| lease_config(&["b", "c"], &alloc::format!("role_on_start {role}"), "");
     let roles = |given: Option<Role>, before: &str, after: &str| {

@@ -100,6 +100,8 @@ impl Supervisor {
         let (silence, end) = match self.latest.rests {
             Rests::Sleeps if early >= MIN_REPLACE / 2 => (None, end.map(|until| until - early)),
             Rests::Sleeps => (None, end.map(|until| until + grace)),
+            // One of many is more likely late than frozen, and another in its place would be later still.
+            _ if self.latest.is_one_of_many => (Some(self.latest.replace_at), end.map(|until| until + grace)),
             // Its last word may be much younger than its last renewal.
             Rests::No | Rests::Asked => {
                 let in_time = |until: Instant| (until - early).max(self.word_is_overdue_at()).min(until + grace);

@@ -127,6 +127,7 @@ impl Supervisor {
         let names = cx.common.names.of(resource.addresses());
         let node = self.peers.me().to_string();
         let is_one_of_many = cx.common.resources > FEW_RESOURCES;
+        self.latest.is_one_of_many = is_one_of_many;
         let assignment =
             Assignment { node, resource, role, changed_from, replaces, lease, in_haste, is_one_of_many, names };
         cx.out.push(Action::StartWorker { id, assignment: Box::new(assignment) });
