@@ -4,9 +4,6 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use hastmon_core::config::Config;
-use hastmon_core::lease::Voters;
-use hastmon_core::lease::record::Record;
-use hastmon_core::pause::PauseRecord;
 use hastmon_core::supervisor::WorkerExit;
 use hastmon_core::types::Role;
 use hastmon_core::wire::detail::Detail;
@@ -17,14 +14,17 @@ use hastmon_core::worker::Farewell;
 use crate::agenda::Time;
 use crate::beginner::{Beginner, Next};
 use crate::daemon_process::DaemonProcess;
-use crate::kernel::faults::{Fault, Whom};
+use crate::kernel::faults::Fault;
 use crate::kernel::fences::{self, FenceId};
-use crate::kernel::host::{Host, LATENESS, RESOURCE};
+use crate::kernel::host::RESOURCE;
 use crate::kernel::ids::{HostId, Pid};
-use crate::kernel::scripts::Mood;
 use crate::kernel::{FromWorker, Happening, Kernel, ToWorker, What};
 use crate::process::Life;
 use crate::worker_process::WorkerProcess;
+
+mod excused;
+mod faults;
+mod recovery;
 
 /// More events than this within a second of simulated time: somebody is in a loop.
 const MAX_EVENTS_IN_A_SECOND: u64 = 20_000;
@@ -272,103 +272,6 @@ impl World {
         self.kernel.forget_channels_from(pid);
     }
 
-    /// Something goes wrong now.
-    pub(crate) fn apply(&mut self, fault: Fault) {
-        if self.gentle && self.would_abandon(&fault) || self.strict && self.is_beyond_the_rule(&fault) {
-            return;
-        }
-        if let Fault::TryVoters(host, _, config) = &fault
-            && !self.would_take(*host, config)
-        {
-            return;
-        }
-        self.kernel.trace.tell(self.kernel.now, "####", || match &fault {
-            Fault::Voters(host, edition, config) | Fault::TryVoters(host, edition, config) => {
-                format!("Voters({host:?}, {edition}, {:?})", config.resources[0].nodes)
-            }
-            fault => format!("{fault:?}"),
-        });
-        if let Some(name) = fault.name() {
-            *self.faults.entry(name).or_default() += 1;
-        }
-        match fault {
-            Fault::PowerLoss(host) => self.lose_power(host),
-            Fault::Boot(host) => self.boot(host),
-            Fault::KillDaemon(host) => self.daemon_of(host).into_iter().for_each(|pid| self.kill(pid)),
-            Fault::StartDaemon(host) => self.start_daemon(host),
-            Fault::StopDaemon(host) => self.tell_daemon(host, Happening::Terminate),
-            Fault::KillWorker(host) => self.newest_worker(host).into_iter().for_each(|pid| self.kill(pid)),
-            Fault::Freeze(host, whom) => self.freeze(host, whom),
-            Fault::Thaw(host) => self.thaw(host),
-            Fault::Pause(host) => self.pause(host),
-            Fault::Stun(host) => {
-                let now = self.now();
-                self.pause(host);
-                self.kernel.host_mut(host).stunned.get_or_insert(now);
-            }
-            Fault::Resume(host) => self.resume(host),
-            Fault::Slew(host, ppm) => self.kernel.host_mut(host).clock.slew_ppm = ppm,
-            Fault::Cut(from, to) => self.kernel.cut(from, to),
-            Fault::Heal(from, to) => self.kernel.heal(from, to),
-            Fault::Slow(from, to, extra) => self.kernel.slow_down(from, to, extra),
-            Fault::Lag(host, late) => self.kernel.host_mut(host).lateness = late.max(LATENESS),
-            Fault::ResourceDies(host) => self.kernel.set_runs(host, false, "it died"),
-            Fault::SetMood(host, mood) => self.kernel.host_mut(host).mood = *mood,
-            Fault::NoProcesses(host, none) => self.kernel.host_mut(host).no_processes_left = none,
-            Fault::DiskFails(host, fails) => self.kernel.host_mut(host).disk.fails = fails,
-            Fault::DiskFull(host, is_full) => self.kernel.host_mut(host).disk.is_full = is_full,
-            Fault::DiskDamaged(host) => self.kernel.host_mut(host).disk.is_damaged = true,
-            Fault::LoseRecords(host) => self.replace_records(host, (None, None)),
-            Fault::OldRecords(host) => {
-                let disk = &mut self.kernel.host_mut(host).disk;
-                let (now, copy) = ((disk.record.clone(), disk.pause.clone()), disk.copy.clone());
-                disk.copy = now;
-                self.replace_records(host, copy);
-            }
-            Fault::DiskSlow(host, slow) => self.kernel.host_mut(host).disk.slow = slow,
-            Fault::Operator(..)
-            | Fault::Force(_)
-            | Fault::PauseResource(..)
-            | Fault::ResumeResource(_)
-            | Fault::Switchover(..) => self.ask(fault),
-            Fault::Hangup(_)
-            | Fault::Crowd(..)
-            | Fault::Retime(_)
-            | Fault::Voters(..)
-            | Fault::TryVoters(..)
-            | Fault::Reload(_) => self.change_file(fault),
-        }
-    }
-
-    /// An operator asks for something.
-    fn ask(&mut self, fault: Fault) {
-        match fault {
-            Fault::Operator(host, role) => {
-                let resources = vec![RESOURCE.to_string()];
-                self.tell_daemon(host, Happening::Control(Request::SetRole { role, resources, force: false }));
-            }
-            Fault::Force(host) => {
-                let resources = vec![RESOURCE.to_string()];
-                let request = Request::SetRole { role: Role::Primary, resources, force: true };
-                self.tell_daemon(host, Happening::Control(request));
-            }
-            Fault::PauseResource(host, span) => {
-                let (resources, by) = (vec![RESOURCE.to_string()], "operator".to_string());
-                self.tell_daemon(host, Happening::Control(Request::Pause { resources, by, span }));
-            }
-            Fault::ResumeResource(host) => {
-                let resources = vec![RESOURCE.to_string()];
-                self.tell_daemon(host, Happening::Control(Request::Resume { resources }));
-            }
-            Fault::Switchover(host, to) => {
-                let to = to.map(|to| self.kernel.host(to).name.clone());
-                let request = Request::Switchover { resource: RESOURCE.to_string(), to };
-                self.tell_daemon(host, Happening::Control(request));
-            }
-            _ => {}
-        }
-    }
-
     /// What `hastmonctl status` says on a host, if its daemon answers.
     pub(crate) fn status(&mut self, host: HostId) -> Option<Detail> {
         let pid = self.daemon_of(host)?;
@@ -376,45 +279,6 @@ impl World {
         let Process::Daemon(daemon) = self.processes.get_mut(&pid)? else { return None };
         let StatusReply::Entries(mut entries) = StatusReply::decode(&daemon.answer.take()?).ok()? else { return None };
         entries.pop()?.outcome.ok()?.detail
-    }
-
-    /// The configuration of a host changes, and its daemon is told to read it.
-    fn change_file(&mut self, fault: Fault) {
-        match fault {
-            Fault::Hangup(host) => self.tell_daemon(host, Happening::Hangup),
-            Fault::Crowd(host, is_crowded) => {
-                self.kernel.host_mut(host).crowd(is_crowded);
-                self.tell_daemon(host, Happening::Hangup);
-            }
-            Fault::Retime(host) => {
-                self.kernel.host_mut(host).change_times();
-                self.tell_daemon(host, Happening::Hangup);
-            }
-            Fault::Voters(host, edition, config) | Fault::TryVoters(host, edition, config) => {
-                self.kernel.host_mut(host).change_voters(edition, &config);
-                self.tell_daemon(host, Happening::Hangup);
-            }
-            Fault::Reload(host) => {
-                self.kernel.host_mut(host).change_config();
-                self.tell_daemon(host, Happening::Hangup);
-            }
-            _ => {}
-        }
-    }
-
-    /// Other records are on the disk of a host whose daemon does not run. Who has lost its record does not know which epochs it has seen.
-    fn replace_records(&mut self, host: HostId, records: (Option<Record>, Option<PauseRecord>)) {
-        if self.daemon_of(host).is_none() {
-            let disk = &mut self.kernel.host_mut(host).disk;
-            (disk.record, disk.pause) = records;
-            self.kernel.exclusion.epochs_excused = true;
-        }
-    }
-
-    /// Whether a host that is up, beside this one, has the record of a vote.
-    fn others_have_voted(&self, host: HostId) -> bool {
-        let others = self.kernel.hosts.iter().enumerate().filter(|(at, other)| *at != host.0 && other.up);
-        others.filter_map(|(_, other)| other.disk.record.as_ref()).any(|record| record.epoch > 0)
     }
 
     /// A healthy holder is never fenced. Of two hosts that are cut from each other one is; and one that does not hear that a pause is over, or holds by
@@ -438,67 +302,6 @@ impl World {
         }
     }
 
-    /// Whether a crash would leave the resource, or a script that may start it, running with no worker to stop it.
-    fn would_abandon(&self, fault: &Fault) -> bool {
-        let (Fault::KillDaemon(host) | Fault::KillWorker(host) | Fault::StopDaemon(host)) = fault else { return false };
-        let daemon = self.kernel.host(*host).daemon.is_some();
-        let attended = self.workers(*host).any(|worker| worker.daemon.is_some());
-        let busy = self.kernel.host(*host).runs || self.kernel.is_starting(*host);
-        match fault {
-            Fault::KillWorker(_) => !daemon || self.kernel.is_starting(*host),
-            _ => busy && !attended,
-        }
-    }
-
-    /// Whether a fault would leave the resource, or a script that may start it, with neither daemon nor worker able to act.
-    fn is_beyond_the_rule(&self, fault: &Fault) -> bool {
-        let able = |pid: &Pid| !self.frozen.contains_key(pid);
-        let (host, hits_daemon, hits_workers) = match fault {
-            Fault::KillWorker(host) | Fault::Freeze(host, Whom::Workers) => (*host, false, true),
-            Fault::KillDaemon(host) | Fault::StopDaemon(host) | Fault::Freeze(host, Whom::Daemon) => {
-                (*host, true, false)
-            }
-            // They are short: both are back soon.
-            Fault::Freeze(host, Whom::All) | Fault::Pause(host) => (*host, true, true),
-            // With all records at once nobody knows of a lease that may still run, and a vote that is kept binds for longer than a voter waits.
-            // The record says, too, who voted last: nodes that have lost it and get an old list of nodes could be a majority of that.
-            Fault::LoseRecords(host) => {
-                let Host { disk, config, .. } = self.kernel.host(*host);
-                let is_needed = |record: &Record| record.kept || record.voters != Voters::of(&config.resources[0]);
-                return disk.record.as_ref().is_some_and(is_needed)
-                    || !self.others_have_voted(*host)
-                    || self.have_voters_changed();
-            }
-            Fault::DiskDamaged(host) => return self.is_far_ahead(*host),
-            Fault::Voters(..) | Fault::TryVoters(..) => {
-                return self.faults.contains_key("lost records") && !self.have_voters_changed();
-            }
-            _ => return false,
-        };
-        let busy = self.kernel.host(host).runs || self.kernel.is_starting(host);
-        let daemon = self.daemon_of(host).is_some_and(|pid| able(&pid));
-        let worker = self.workers(host).any(|worker| worker.daemon.is_some() && able(&worker.pid));
-        let paused = self.kernel.host(host).paused;
-        match (hits_daemon, hits_workers) {
-            (true, true) => paused || (busy && !(daemon && worker)),
-            (true, false) => paused || (busy && !worker),
-            // One that has not begun yet cannot be told from one that stands still.
-            _ => paused || !daemon || (matches!(fault, Fault::Freeze(..)) && busy && !worker),
-        }
-    }
-
-    /// The file of a host is two changes or more from the voters on some disk. Its record alone keeps it from voting with a majority that has no node in
-    /// common with one of those.
-    fn is_far_ahead(&self, host: HostId) -> bool {
-        let file = Voters::of(&self.kernel.host(host).config.resources[0]);
-        let mut records = self.kernel.hosts.iter().filter_map(|host| host.disk.record.as_ref());
-        records.any(|record| record.voters.difference(&file).len() > 1)
-    }
-
-    fn have_voters_changed(&self) -> bool {
-        self.kernel.hosts.iter().any(|host| host.edition > 0)
-    }
-
     /// A reload is judged at once, and the nodes of this configuration are taken.
     pub(crate) fn would_take(&self, host: HostId, config: &Config) -> bool {
         let is_awake = |pid: Pid| !self.frozen.contains_key(&pid) && !self.kernel.host(host).paused;
@@ -512,14 +315,6 @@ impl World {
         let mut names: Vec<String> = voters.iter().map(str::to_string).collect();
         names.sort();
         Some(names)
-    }
-
-    /// The daemon of a host goes by the list of nodes in its configuration.
-    fn has_read_voters(&self, host: HostId) -> bool {
-        let mut wanted = self.kernel.host(host).config.resources[0].nodes.clone();
-        wanted.sort();
-        // None are known where the vote is bound since before a restart.
-        self.voters_in_force(host).is_none_or(|names| names.is_empty() || names == wanted)
     }
 
     fn tell_daemon(&mut self, host: HostId, what: Happening) {
@@ -544,151 +339,6 @@ impl World {
             Process::Worker(worker) if worker.host == host => Some(&**worker),
             _ => None,
         })
-    }
-
-    fn newest_worker(&self, host: HostId) -> Option<Pid> {
-        self.workers(host).map(|worker| worker.pid).max()
-    }
-
-    fn lose_power(&mut self, host: HostId) {
-        self.processes.retain(|_, process| process.host() != host);
-        let alive = &self.processes;
-        self.frozen.retain(|pid, _| alive.contains_key(pid));
-        self.kernel.beginning.retain(|_, at| *at != host);
-        self.kernel.lose_power(host);
-        self.kernel.cut_off_writes(host, None);
-        self.kernel.forget_scripts(host);
-        self.kernel.forget_fences(host);
-        let lost = self.kernel.host_mut(host);
-        lost.deferred.clear();
-        lost.stunned = None;
-        (lost.up, lost.paused, lost.daemon, lost.lock, lost.waiting) = (false, false, None, None, None);
-        self.kernel.set_runs(host, false, "no power");
-    }
-
-    fn boot(&mut self, host: HostId) {
-        if !self.kernel.host(host).up {
-            self.kernel.host_mut(host).up = true;
-            self.kernel.gain_power(host);
-        }
-        self.start_daemon(host);
-    }
-
-    fn start_daemon(&mut self, host: HostId) {
-        if self.kernel.host(host).up && self.daemon_of(host).is_none() {
-            let pid = Pid(self.kernel.new_id());
-            let daemon = DaemonProcess::start(&mut self.kernel, pid, host);
-            self.processes.insert(pid, Process::Daemon(Box::new(daemon)));
-        }
-    }
-
-    fn freeze(&mut self, host: HostId, whom: Whom) {
-        let chosen = self.processes.iter().filter(|(_, process)| process.host() == host);
-        let chosen = chosen.filter(|(_, process)| match process {
-            Process::Daemon(_) => whom != Whom::Workers,
-            Process::Beginner(_) | Process::Worker(_) => whom != Whom::Daemon,
-        });
-        for pid in chosen.map(|(pid, _)| *pid) {
-            self.frozen.entry(pid).or_default();
-        }
-    }
-
-    /// What has waited is found in its order, but for the timer: a process looks at its clock whenever it likes.
-    fn thaw(&mut self, host: HostId) {
-        let pids: Vec<Pid> = self.frozen.keys().copied().filter(|pid| self.processes[pid].host() == host).collect();
-        for pid in pids {
-            let waiting = self.frozen.remove(&pid).unwrap_or_default();
-            let (timers, mut rest): (Vec<_>, Vec<_>) =
-                waiting.into_iter().partition(|happening| matches!(happening, Happening::Wake(_)));
-            for timer in timers {
-                let at = self.kernel.rng.index(rest.len() + 1);
-                rest.insert(at, timer);
-            }
-            rest.into_iter().for_each(|happening| self.kernel.soon(pid, happening));
-        }
-    }
-
-    fn pause(&mut self, host: HostId) {
-        self.kernel.host_mut(host).paused = self.kernel.host(host).up;
-        self.kernel.count_running();
-    }
-
-    fn resume(&mut self, host: HostId) {
-        let now = self.kernel.now;
-        let resumed = self.kernel.host_mut(host);
-        resumed.paused = false;
-        if let Some(since) = resumed.stunned.take() {
-            resumed.clock.stand_still(since, now);
-        }
-        let deferred = std::mem::take(&mut resumed.deferred);
-        deferred.into_iter().for_each(|what| self.kernel.agenda.add(now, what));
-        self.kernel.count_running();
-    }
-
-    /// Ends all faults, and has an operator put every node that is off back to work.
-    pub(crate) fn recover(&mut self, roles: &[Role], off: &[HostId], beat: Duration) {
-        self.kernel.trace.tell(self.kernel.now, "####", || "all faults end".to_string());
-        let hosts: Vec<HostId> = (0..self.kernel.hosts.len()).map(HostId).collect();
-        for host in &hosts {
-            self.resume(*host);
-            self.thaw(*host);
-            self.kernel.host_mut(*host).mood = Mood::good();
-            self.kernel.host_mut(*host).no_processes_left = false;
-            self.kernel.host_mut(*host).crowd(false);
-            self.kernel.host_mut(*host).lateness = LATENESS;
-            self.kernel.host_mut(*host).clock.slew_ppm = 0;
-            self.kernel.host_mut(*host).disk.fails = false;
-            self.kernel.host_mut(*host).disk.is_full = false;
-            self.kernel.host_mut(*host).disk.slow = Duration::ZERO;
-            if !off.contains(host) {
-                self.boot(*host);
-            }
-            for other in &hosts {
-                self.kernel.heal(*host, *other);
-                self.kernel.slow_down(*host, *other, Duration::ZERO);
-            }
-            // What was refused while another change was under way is asked for again.
-            for after in [1, 10, 20] {
-                self.at(self.kernel.now + beat * after, Fault::Hangup(*host));
-            }
-            // A node that was forgotten for more than one change is started anew.
-            let now = self.kernel.now;
-            if self.kernel.lease && self.daemon(*host).is_some() && !self.has_read_voters(*host) {
-                self.at(now + beat, Fault::StopDaemon(*host));
-                self.at(now + beat * 9, Fault::StartDaemon(*host));
-                self.at(now + beat * 10, Fault::Operator(*host, roles[host.0]));
-            }
-            let role = self.role(*host);
-            if role != Some(roles[host.0]) && (role == Some(Role::Init) || roles[host.0] == Role::Watchdog) {
-                self.apply(Fault::Operator(*host, roles[host.0]));
-            }
-        }
-    }
-
-    /// What the log advises when the nodes have gone so different ways with their voters that no majority is left of any: nothing runs anywhere, the
-    /// records are removed, and all start again.
-    pub(crate) fn start_over(&mut self, roles: &[Role], off: &[HostId], beat: Duration) {
-        self.kernel.trace.tell(self.kernel.now, "####", || "the records of all nodes are removed".to_string());
-        let hosts: Vec<HostId> = (0..self.kernel.hosts.len()).map(HostId).filter(|host| !off.contains(host)).collect();
-        hosts.iter().for_each(|host| self.apply(Fault::StopDaemon(*host)));
-        self.run_for(beat * 12);
-        assert!(self.kernel.exclusion.running().is_empty(), "all daemons were told to stop");
-        self.kernel.exclusion.epochs_excused = true;
-        for host in &hosts {
-            self.kernel.host_mut(*host).disk.record = None;
-            self.apply(Fault::StartDaemon(*host));
-        }
-        self.run_for(beat);
-        hosts.iter().for_each(|host| self.apply(Fault::Operator(*host, roles[host.0])));
-    }
-
-    /// Cuts a host off from all others.
-    #[cfg(any(test, feature = "mutations"))]
-    pub(crate) fn isolate(&mut self, host: HostId) {
-        for other in (0..self.kernel.hosts.len()).map(HostId).filter(|other| *other != host) {
-            self.apply(Fault::Cut(host, other));
-            self.apply(Fault::Cut(other, host));
-        }
     }
 
     #[cfg(test)]

@@ -1,0 +1,78 @@
+//! The faults against which hastmon promises nothing: in a world that is `gentle` or `strict` they do not happen.
+
+use hastmon_core::lease::Voters;
+use hastmon_core::lease::record::Record;
+
+use super::World;
+use crate::kernel::faults::{Fault, Whom};
+use crate::kernel::host::Host;
+use crate::kernel::ids::{HostId, Pid};
+
+impl World {
+    /// Whether a host that is up, beside this one, has the record of a vote.
+    fn others_have_voted(&self, host: HostId) -> bool {
+        let others = self.kernel.hosts.iter().enumerate().filter(|(at, other)| *at != host.0 && other.up);
+        others.filter_map(|(_, other)| other.disk.record.as_ref()).any(|record| record.epoch > 0)
+    }
+
+    /// Whether a crash would leave the resource, or a script that may start it, running with no worker to stop it.
+    pub(super) fn would_abandon(&self, fault: &Fault) -> bool {
+        let (Fault::KillDaemon(host) | Fault::KillWorker(host) | Fault::StopDaemon(host)) = fault else { return false };
+        let daemon = self.kernel.host(*host).daemon.is_some();
+        let attended = self.workers(*host).any(|worker| worker.daemon.is_some());
+        let busy = self.kernel.host(*host).runs || self.kernel.is_starting(*host);
+        match fault {
+            Fault::KillWorker(_) => !daemon || self.kernel.is_starting(*host),
+            _ => busy && !attended,
+        }
+    }
+
+    /// Whether a fault would leave the resource, or a script that may start it, with neither daemon nor worker able to act.
+    pub(super) fn is_beyond_the_rule(&self, fault: &Fault) -> bool {
+        let able = |pid: &Pid| !self.frozen.contains_key(pid);
+        let (host, hits_daemon, hits_workers) = match fault {
+            Fault::KillWorker(host) | Fault::Freeze(host, Whom::Workers) => (*host, false, true),
+            Fault::KillDaemon(host) | Fault::StopDaemon(host) | Fault::Freeze(host, Whom::Daemon) => {
+                (*host, true, false)
+            }
+            // They are short: both are back soon.
+            Fault::Freeze(host, Whom::All) | Fault::Pause(host) => (*host, true, true),
+            // With all records at once nobody knows of a lease that may still run, and a vote that is kept binds for longer than a voter waits.
+            // The record says, too, who voted last: nodes that have lost it and get an old list of nodes could be a majority of that.
+            Fault::LoseRecords(host) => {
+                let Host { disk, config, .. } = self.kernel.host(*host);
+                let is_needed = |record: &Record| record.kept || record.voters != Voters::of(&config.resources[0]);
+                return disk.record.as_ref().is_some_and(is_needed)
+                    || !self.others_have_voted(*host)
+                    || self.have_voters_changed();
+            }
+            Fault::DiskDamaged(host) => return self.is_far_ahead(*host),
+            Fault::Voters(..) | Fault::TryVoters(..) => {
+                return self.faults.contains_key("lost records") && !self.have_voters_changed();
+            }
+            _ => return false,
+        };
+        let busy = self.kernel.host(host).runs || self.kernel.is_starting(host);
+        let daemon = self.daemon_of(host).is_some_and(|pid| able(&pid));
+        let worker = self.workers(host).any(|worker| worker.daemon.is_some() && able(&worker.pid));
+        let paused = self.kernel.host(host).paused;
+        match (hits_daemon, hits_workers) {
+            (true, true) => paused || (busy && !(daemon && worker)),
+            (true, false) => paused || (busy && !worker),
+            // One that has not begun yet cannot be told from one that stands still.
+            _ => paused || !daemon || (matches!(fault, Fault::Freeze(..)) && busy && !worker),
+        }
+    }
+
+    /// The file of a host is two changes or more from the voters on some disk. Its record alone keeps it from voting with a majority that has no node in
+    /// common with one of those.
+    fn is_far_ahead(&self, host: HostId) -> bool {
+        let file = Voters::of(&self.kernel.host(host).config.resources[0]);
+        let mut records = self.kernel.hosts.iter().filter_map(|host| host.disk.record.as_ref());
+        records.any(|record| record.voters.difference(&file).len() > 1)
+    }
+
+    fn have_voters_changed(&self) -> bool {
+        self.kernel.hosts.iter().any(|host| host.edition > 0)
+    }
+}

@@ -1,0 +1,233 @@
+//! What each fault does to hosts and processes.
+
+use hastmon_core::lease::record::Record;
+use hastmon_core::pause::PauseRecord;
+use hastmon_core::types::Role;
+use hastmon_core::wire::request::Request;
+
+use super::{Process, World};
+use crate::daemon_process::DaemonProcess;
+use crate::kernel::Happening;
+use crate::kernel::faults::{Fault, Whom};
+use crate::kernel::host::{LATENESS, RESOURCE};
+use crate::kernel::ids::{HostId, Pid};
+
+impl World {
+    /// Something goes wrong now.
+    pub(crate) fn apply(&mut self, fault: Fault) {
+        if self.gentle && self.would_abandon(&fault) || self.strict && self.is_beyond_the_rule(&fault) {
+            return;
+        }
+        if let Fault::TryVoters(host, _, config) = &fault
+            && !self.would_take(*host, config)
+        {
+            return;
+        }
+        self.kernel.trace.tell(self.kernel.now, "####", || match &fault {
+            Fault::Voters(host, edition, config) | Fault::TryVoters(host, edition, config) => {
+                format!("Voters({host:?}, {edition}, {:?})", config.resources[0].nodes)
+            }
+            fault => format!("{fault:?}"),
+        });
+        if let Some(name) = fault.name() {
+            *self.faults.entry(name).or_default() += 1;
+        }
+        match fault {
+            Fault::PowerLoss(host) => self.lose_power(host),
+            Fault::Boot(host) => self.boot(host),
+            Fault::KillDaemon(host) => self.daemon_of(host).into_iter().for_each(|pid| self.kill(pid)),
+            Fault::StartDaemon(host) => self.start_daemon(host),
+            Fault::StopDaemon(host) => self.tell_daemon(host, Happening::Terminate),
+            Fault::KillWorker(host) => self.newest_worker(host).into_iter().for_each(|pid| self.kill(pid)),
+            Fault::Freeze(host, whom) => self.freeze(host, whom),
+            Fault::Thaw(host) => self.thaw(host),
+            Fault::Pause(host) => self.pause(host),
+            Fault::Stun(host) => {
+                let now = self.now();
+                self.pause(host);
+                self.kernel.host_mut(host).stunned.get_or_insert(now);
+            }
+            Fault::Resume(host) => self.resume(host),
+            Fault::Slew(host, ppm) => self.kernel.host_mut(host).clock.slew_ppm = ppm,
+            Fault::Cut(from, to) => self.kernel.cut(from, to),
+            Fault::Heal(from, to) => self.kernel.heal(from, to),
+            Fault::Slow(from, to, extra) => self.kernel.slow_down(from, to, extra),
+            Fault::Lag(host, late) => self.kernel.host_mut(host).lateness = late.max(LATENESS),
+            Fault::ResourceDies(host) => self.kernel.set_runs(host, false, "it died"),
+            Fault::SetMood(host, mood) => self.kernel.host_mut(host).mood = *mood,
+            Fault::NoProcesses(host, none) => self.kernel.host_mut(host).no_processes_left = none,
+            Fault::DiskFails(host, fails) => self.kernel.host_mut(host).disk.fails = fails,
+            Fault::DiskFull(host, is_full) => self.kernel.host_mut(host).disk.is_full = is_full,
+            Fault::DiskDamaged(host) => self.kernel.host_mut(host).disk.is_damaged = true,
+            Fault::LoseRecords(host) => self.replace_records(host, (None, None)),
+            Fault::OldRecords(host) => {
+                let disk = &mut self.kernel.host_mut(host).disk;
+                let (now, copy) = ((disk.record.clone(), disk.pause.clone()), disk.copy.clone());
+                disk.copy = now;
+                self.replace_records(host, copy);
+            }
+            Fault::DiskSlow(host, slow) => self.kernel.host_mut(host).disk.slow = slow,
+            Fault::Operator(..)
+            | Fault::Force(_)
+            | Fault::PauseResource(..)
+            | Fault::ResumeResource(_)
+            | Fault::Switchover(..) => self.ask(fault),
+            Fault::Hangup(_)
+            | Fault::Crowd(..)
+            | Fault::Retime(_)
+            | Fault::Voters(..)
+            | Fault::TryVoters(..)
+            | Fault::Reload(_) => self.change_file(fault),
+        }
+    }
+
+    /// An operator asks for something.
+    fn ask(&mut self, fault: Fault) {
+        match fault {
+            Fault::Operator(host, role) => {
+                let resources = vec![RESOURCE.to_string()];
+                self.tell_daemon(host, Happening::Control(Request::SetRole { role, resources, force: false }));
+            }
+            Fault::Force(host) => {
+                let resources = vec![RESOURCE.to_string()];
+                let request = Request::SetRole { role: Role::Primary, resources, force: true };
+                self.tell_daemon(host, Happening::Control(request));
+            }
+            Fault::PauseResource(host, span) => {
+                let (resources, by) = (vec![RESOURCE.to_string()], "operator".to_string());
+                self.tell_daemon(host, Happening::Control(Request::Pause { resources, by, span }));
+            }
+            Fault::ResumeResource(host) => {
+                let resources = vec![RESOURCE.to_string()];
+                self.tell_daemon(host, Happening::Control(Request::Resume { resources }));
+            }
+            Fault::Switchover(host, to) => {
+                let to = to.map(|to| self.kernel.host(to).name.clone());
+                let request = Request::Switchover { resource: RESOURCE.to_string(), to };
+                self.tell_daemon(host, Happening::Control(request));
+            }
+            _ => {}
+        }
+    }
+
+    /// The configuration of a host changes, and its daemon is told to read it.
+    fn change_file(&mut self, fault: Fault) {
+        match fault {
+            Fault::Hangup(host) => self.tell_daemon(host, Happening::Hangup),
+            Fault::Crowd(host, is_crowded) => {
+                self.kernel.host_mut(host).crowd(is_crowded);
+                self.tell_daemon(host, Happening::Hangup);
+            }
+            Fault::Retime(host) => {
+                self.kernel.host_mut(host).change_times();
+                self.tell_daemon(host, Happening::Hangup);
+            }
+            Fault::Voters(host, edition, config) | Fault::TryVoters(host, edition, config) => {
+                self.kernel.host_mut(host).change_voters(edition, &config);
+                self.tell_daemon(host, Happening::Hangup);
+            }
+            Fault::Reload(host) => {
+                self.kernel.host_mut(host).change_config();
+                self.tell_daemon(host, Happening::Hangup);
+            }
+            _ => {}
+        }
+    }
+
+    /// Other records are on the disk of a host whose daemon does not run. Who has lost its record does not know which epochs it has seen.
+    fn replace_records(&mut self, host: HostId, records: (Option<Record>, Option<PauseRecord>)) {
+        if self.daemon_of(host).is_none() {
+            let disk = &mut self.kernel.host_mut(host).disk;
+            (disk.record, disk.pause) = records;
+            self.kernel.exclusion.epochs_excused = true;
+        }
+    }
+
+    fn newest_worker(&self, host: HostId) -> Option<Pid> {
+        self.workers(host).map(|worker| worker.pid).max()
+    }
+
+    fn lose_power(&mut self, host: HostId) {
+        self.processes.retain(|_, process| process.host() != host);
+        let alive = &self.processes;
+        self.frozen.retain(|pid, _| alive.contains_key(pid));
+        self.kernel.beginning.retain(|_, at| *at != host);
+        self.kernel.lose_power(host);
+        self.kernel.cut_off_writes(host, None);
+        self.kernel.forget_scripts(host);
+        self.kernel.forget_fences(host);
+        let lost = self.kernel.host_mut(host);
+        lost.deferred.clear();
+        lost.stunned = None;
+        (lost.up, lost.paused, lost.daemon, lost.lock, lost.waiting) = (false, false, None, None, None);
+        self.kernel.set_runs(host, false, "no power");
+    }
+
+    pub(super) fn boot(&mut self, host: HostId) {
+        if !self.kernel.host(host).up {
+            self.kernel.host_mut(host).up = true;
+            self.kernel.gain_power(host);
+        }
+        self.start_daemon(host);
+    }
+
+    fn start_daemon(&mut self, host: HostId) {
+        if self.kernel.host(host).up && self.daemon_of(host).is_none() {
+            let pid = Pid(self.kernel.new_id());
+            let daemon = DaemonProcess::start(&mut self.kernel, pid, host);
+            self.processes.insert(pid, Process::Daemon(Box::new(daemon)));
+        }
+    }
+
+    fn freeze(&mut self, host: HostId, whom: Whom) {
+        let chosen = self.processes.iter().filter(|(_, process)| process.host() == host);
+        let chosen = chosen.filter(|(_, process)| match process {
+            Process::Daemon(_) => whom != Whom::Workers,
+            Process::Beginner(_) | Process::Worker(_) => whom != Whom::Daemon,
+        });
+        for pid in chosen.map(|(pid, _)| *pid) {
+            self.frozen.entry(pid).or_default();
+        }
+    }
+
+    /// What has waited is found in its order, but for the timer: a process looks at its clock whenever it likes.
+    pub(super) fn thaw(&mut self, host: HostId) {
+        let pids: Vec<Pid> = self.frozen.keys().copied().filter(|pid| self.processes[pid].host() == host).collect();
+        for pid in pids {
+            let waiting = self.frozen.remove(&pid).unwrap_or_default();
+            let (timers, mut rest): (Vec<_>, Vec<_>) =
+                waiting.into_iter().partition(|happening| matches!(happening, Happening::Wake(_)));
+            for timer in timers {
+                let at = self.kernel.rng.index(rest.len() + 1);
+                rest.insert(at, timer);
+            }
+            rest.into_iter().for_each(|happening| self.kernel.soon(pid, happening));
+        }
+    }
+
+    fn pause(&mut self, host: HostId) {
+        self.kernel.host_mut(host).paused = self.kernel.host(host).up;
+        self.kernel.count_running();
+    }
+
+    pub(super) fn resume(&mut self, host: HostId) {
+        let now = self.kernel.now;
+        let resumed = self.kernel.host_mut(host);
+        resumed.paused = false;
+        if let Some(since) = resumed.stunned.take() {
+            resumed.clock.stand_still(since, now);
+        }
+        let deferred = std::mem::take(&mut resumed.deferred);
+        deferred.into_iter().for_each(|what| self.kernel.agenda.add(now, what));
+        self.kernel.count_running();
+    }
+
+    /// Cuts a host off from all others.
+    #[cfg(any(test, feature = "mutations"))]
+    pub(crate) fn isolate(&mut self, host: HostId) {
+        for other in (0..self.kernel.hosts.len()).map(HostId).filter(|other| *other != host) {
+            self.apply(Fault::Cut(host, other));
+            self.apply(Fault::Cut(other, host));
+        }
+    }
+}
