@@ -11,6 +11,9 @@ pub(crate) const MAX_TOLD: usize = 300;
 /// these words.
 pub(crate) const NOT_READY: &str = "its script says that it is not ready";
 
+/// A standby whose script cannot be started, or whose `status` hangs, stands last. Other nodes know it by these words.
+pub(crate) const BROKEN_SCRIPT: &str = "its script does not work";
+
 /// Why a node whose daemon ends gives no vote. Other nodes, of any version, know it by these words.
 pub(crate) const LEAVING: &str = "it is being stopped";
 
@@ -47,6 +50,11 @@ impl Unfit {
         self.takeover.as_deref().is_some_and(|why| why.starts_with(NOT_READY))
     }
 
+    /// Its script does not work.
+    pub(crate) fn has_broken_script(&self) -> bool {
+        self.takeover.as_deref().is_some_and(|why| why.starts_with(BROKEN_SCRIPT))
+    }
+
     /// Its fields.
     pub const fn as_array(&self) -> [&Option<String>; 5] {
         [&self.vote, &self.takeover, &self.script, &self.parts, &self.trouble]
@@ -62,6 +70,10 @@ mod tests {
         let unfit =
             Unfit::told([Some("it is being stopped"), Some("its script says that it is not ready"), None, None, None]);
         assert!(unfit.is_leaving() && unfit.is_not_ready());
+        assert!(
+            Unfit::told([None, Some("its script does not work: status hangs"), None, None, None]).has_broken_script()
+        );
+        assert!(!unfit.has_broken_script());
         assert!(!Unfit::default().is_leaving() && !Unfit::default().is_not_ready());
     }
 }

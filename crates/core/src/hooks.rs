@@ -212,6 +212,11 @@ impl Outcome {
     pub const fn is_unasked(&self) -> bool {
         matches!(self, Self::Ended(Exit::NotStarted(_)))
     }
+
+    /// The script does not work on this node, whatever the resource does: a standby could not tell what it has started.
+    pub const fn shows_broken_script(&self, hook: Hook) -> bool {
+        self.is_unasked() || (matches!(hook, Hook::Status) && self.hangs())
+    }
 }
 
 /// The number of a signal, shown with the name that administrators know it by.

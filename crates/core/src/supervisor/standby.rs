@@ -9,9 +9,8 @@ use alloc::vec::Vec;
 use super::Supervisor;
 use crate::config::Resource;
 use crate::event::{GiveUp, RoleReason};
-use crate::failures::Failure;
 use crate::fence::{is_fenced_pair, keeps_votes};
-use crate::fitness::{NOT_READY, Unfit};
+use crate::fitness::{BROKEN_SCRIPT, NOT_READY, Unfit};
 use crate::lease::Refusal;
 use crate::time::{Duration, Instant};
 use crate::timing;
@@ -90,10 +89,8 @@ pub(crate) fn standby(now: Instant, supervisor: &Supervisor) -> Option<Standby> 
     if supervisor.stuck_for(now).is_some() {
         return Some(Standby::Cannot("its worker says nothing".to_string()));
     }
-    let is_broken =
-        |failure: &&Failure| failure.outcome.is_unasked() || (failure.is_of_status() && failure.outcome.hangs());
-    if let Some(failure) = supervisor.failures(now).find(is_broken) {
-        return Some(Standby::Cannot(format!("its script does not work: {failure}")));
+    if let Some(failure) = supervisor.failures(now).find(|failure| failure.outcome.shows_broken_script(failure.hook)) {
+        return Some(Standby::Cannot(format!("{BROKEN_SCRIPT}: {failure}")));
     }
     if let Some(why) = supervisor.why_faulty() {
         return Some(Standby::Cannot(why.to_string()));

@@ -6,6 +6,7 @@ use alloc::vec::Vec;
 use super::member::Member;
 use super::{Candidacy, Members, News, STEP_PARTS};
 use crate::event::Event;
+use crate::hooks::Hook;
 use crate::lease::claim::Outcome;
 use crate::lease::{Grant, Refusal, Verdict};
 use crate::time::{Duration, Instant};
@@ -60,12 +61,11 @@ impl Members {
 
     /// How many others are better candidates, as far as this node knows. One whose script gives no answer comes last.
     fn rank(&self, base: &Base) -> u32 {
-        let is_broken = base.last_status.as_ref().is_some_and(|status| status.hangs() || status.is_unasked());
+        let is_broken = base.last_status.as_ref().is_some_and(|status| status.shows_broken_script(Hook::Status));
         let ours = (is_broken, base.resource.priority, self.claim.me());
         let is_better = |member: &&Member| {
             let node = member.node.as_deref().unwrap_or_default();
-            let theirs =
-                |heard: &Heard| (heard.unfit.script.is_some() && heard.unfit.takeover.is_some(), heard.priority, node);
+            let theirs = |heard: &Heard| (heard.unfit.has_broken_script(), heard.priority, node);
             member.heard.as_ref().is_some_and(|heard| heard.role == Role::Secondary && theirs(heard) < ours)
         };
         u32::try_from(self.list.iter().filter(is_better).count()).unwrap_or(u32::MAX)
