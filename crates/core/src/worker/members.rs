@@ -180,11 +180,7 @@ impl Members {
             in_force: part.in_force.clone(),
             leaves: false,
         };
-        part.unasked.iter().for_each(|other| members.stand_in_for(other.node().to_string()));
-        if let Some(Unasked::Keeps(_)) = part.unasked {
-            // It may be well, and cut off.
-            members.kept_by = members.left.take();
-        }
+        part.unasked.iter().for_each(|other| members.stand_in_for(other.clone()));
         if role == Role::Primary {
             members.stand(now, base, Instant::from_nanos(u64::MAX));
         }
@@ -509,16 +505,20 @@ impl Members {
     pub(crate) fn on_fenced(&mut self, now: Instant, base: &mut Base, node: String, epoch: u64) {
         self.tell_all(base, &Said::Fenced { node: node.clone(), epoch });
         self.claim.note_epoch(epoch);
-        self.stand_in_for(node);
+        self.stand_in_for(Unasked::Off(node));
         self.ask_now(now);
     }
 
-    /// The vote of a node that is off counts as given, unless it has had other voters in force: with a third one it could win when it is back.
-    fn stand_in_for(&mut self, node: String) {
-        let is_same = self.in_force.get(&node).is_none_or(|theirs| *theirs == self.claim.voters().digest());
+    /// The vote of the other node counts as given, unless it has had other voters in force: with a third one it could win when it is back.
+    fn stand_in_for(&mut self, other: Unasked) {
+        let is_same = self.in_force.get(other.node()).is_none_or(|theirs| *theirs == self.claim.voters().digest());
         if is_same && !self.tells_of_a_third() {
-            self.left = Some(node.clone());
-            self.claim.stand_in_for(node);
+            self.claim.stand_in_for(other.node().to_string());
+            match other {
+                Unasked::Off(node) => self.left = Some(node),
+                // It may be well, and cut off.
+                Unasked::Keeps(node) => self.kept_by = Some(node),
+            }
         }
     }
 

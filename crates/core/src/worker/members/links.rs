@@ -137,20 +137,9 @@ impl Members {
             let node = member.node.as_deref().unwrap_or_default();
             base.tell(ToDaemon::HandOverRefused(format!("{node} does not hand it over: {why}")));
         }
-        let yields = why_yield(now, base, &self.claim, &heard, member).filter(|_| self.role == Role::Primary);
-        let is_forced = matches!(yields, Some(News::Forced { .. }));
-        let later = later_holder(&self.claim, member.node.as_deref(), &heard).filter(|_| !is_forced);
-        if let Some(holder) = later.filter(|_| self.claim.lose(now)) {
-            self.news.push(News::Gone { holder, epoch: heard.epoch });
-        }
-        if self.has_held && self.claim.epoch().is_none() && has_taken_over(member, &heard) {
-            (self.has_held, self.keep_until, self.candidacy) = (false, Some(now), None);
-            self.news.extend(member.node.clone().map(|holder| News::Gone { holder, epoch: heard.epoch }));
-        }
         let is_in_vain = is_forced_in_vain(base, &self.claim, &heard);
-        self.claim.note_epoch(heard.epoch);
-        self.news.extend(((heard.role, heard.state) == (Role::Primary, State::Run)).then_some(News::PrimaryRuns));
-        self.news.extend(yields);
+        self.mind_other_holder(now, base, link, &heard);
+        let Some(member) = self.list.iter_mut().find(|member| member.is(link)) else { return };
         if self.role == Role::Primary && heard.role == Role::Secondary && !member.script_knows {
             member.script_knows = true;
             base.call(now, Hook::Connect, "connected to a secondary");
@@ -195,6 +184,30 @@ impl Members {
             self.mind_new_voters(now);
             self.seek_votes(now, base);
         }
+    }
+
+    /// What an answer says of another node that has the lease, or runs the resource.
+    fn mind_other_holder(&mut self, now: Instant, base: &Base, link: LinkId, heard: &Heard) {
+        let Some(member) = self.list.iter().find(|member| member.is(link)) else { return };
+        let yields = why_yield(now, base, &self.claim, heard, member).filter(|_| self.role == Role::Primary);
+        let is_forced = matches!(yields, Some(News::Forced { .. }));
+        if let Some(holder) = later_holder(&self.claim, member.node.as_deref(), heard)
+            && !is_forced
+            && self.claim.lose(now)
+        {
+            self.news.push(News::Gone { holder, epoch: heard.epoch });
+        }
+        if self.has_held && self.claim.epoch().is_none() && has_taken_over(member, heard) {
+            self.has_held = false;
+            self.keep_until = Some(now);
+            self.candidacy = None;
+            self.news.extend(member.node.clone().map(|holder| News::Gone { holder, epoch: heard.epoch }));
+        }
+        self.claim.note_epoch(heard.epoch);
+        if heard.role == Role::Primary && heard.state == State::Run {
+            self.news.push(News::PrimaryRuns);
+        }
+        self.news.extend(yields);
     }
 }
 
