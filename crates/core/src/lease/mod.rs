@@ -43,6 +43,7 @@
 //! that meets it. A node takes that step only when the other one has said that it has the new voters, too; and a node that says so stands in for
 //! nobody any more. A primary says so last, and goes on as one of two until then.
 
+pub mod change;
 pub mod claim;
 pub mod record;
 pub mod rules;

@@ -8,6 +8,7 @@ use crate::config::Resource;
 use crate::event::Event;
 use crate::fence::{is_pair, outgrows_pair};
 use crate::lease::Voters;
+use crate::lease::change::{Change, ONE_BY_ONE};
 use crate::lease::voter::Voter;
 use crate::supervisor::context::Context;
 use crate::wire::peer::Hello;
@@ -40,16 +41,13 @@ impl Peers {
     /// of before.
     pub(crate) fn why_not_change(&self, new: &Voters, lease: Option<&LeaseReport>) -> Option<String> {
         let now = self.voters_before(new)?;
-        if let Some(other) = self.left_out_of_two(now, new) {
+        if let Some(other) = (Change { now, new }).left_out_of_two() {
             let is_off =
                 self.is_off(other, now) && lease.is_some_and(|lease| lease.stands_for.as_deref() == Some(other));
             return (!is_off).then(|| why_not_alone(now, new, other));
         }
-        if let Some((holder, _)) = self.kept_for().filter(|(node, kept)| *kept > 0 && !new.contains(node)) {
-            return Some(alloc::format!(
-                "it is paused on {holder}, which the file does not have, and the votes would be kept for {holder} for ever. Next: hastmonctl resume, then \
-                 move it away (hastmonctl switchover), and try again"
-            ));
+        if let Some(why) = (Change { now, new }).why_not_while_kept(self.kept_for()) {
+            return Some(why);
         }
         let in_force = lease.map_or(&[][..], |lease| &lease.in_force);
         if let Some(why) = self.why_no_majority_then(now, new, in_force) {
@@ -64,16 +62,11 @@ impl Peers {
                  Or take {off} out of the file before you add another node"
             )
         } else if now.difference(new).len() > 1 {
-            "a file with one of these changes alone, reloaded on all nodes; then the other".to_string()
+            ONE_BY_ONE.to_string()
         } else {
             self.before_a_change(now, new, in_force)
         };
         Some(alloc::format!("{why}. Next: {next}"))
-    }
-
-    /// The other one of two nodes, when this one is to be the only one.
-    fn left_out_of_two<'a>(&self, now: &'a Voters, new: &Voters) -> Option<&'a str> {
-        now.iter().find(|node| *node != self.me).filter(|_| is_pair(now.len()) && new.len() == 1)
     }
 
     /// Whether the daemon of the other one of two has ended, and with it all that it has heard of this node. The next one there gets no answer from here,
@@ -133,12 +126,8 @@ impl Peers {
         if now == new {
             return None;
         }
-        let difference = now.difference(new);
-        if difference.len() > 1 {
-            return Some(alloc::format!(
-                "its nodes are {now} and would be {new}: one reload may add or remove one node (here {} change)",
-                difference.join(", ")
-            ));
+        if let Some(why) = (Change { now, new }).why_not_at_once() {
+            return Some(why);
         }
         let agree = now.iter().filter(|node| self.is_known(node, (now, new), in_force)).count();
         (agree < now.majority()).then(|| {
@@ -191,7 +180,7 @@ impl Peers {
 
     /// Why two nodes cannot become these: the other one may go on alone as long as its file has two.
     fn why_stay_two(&self, now: &Voters, goal: &Voters) -> Option<String> {
-        if let Some(other) = self.left_out_of_two(now, goal) {
+        if let Some(other) = (Change { now, new: goal }).left_out_of_two() {
             return Some(alloc::format!(
                 "its nodes were {now} and are {goal} in the file here: of two hosts one is taken out by a reload alone. Put {other} back into the file, and \
                  type: hastmonctl reload"

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use hastmon_core::lease::Voters;
+use hastmon_core::lease::change::{Change, ONE_BY_ONE};
 use hastmon_core::wire::detail::Detail;
 
 /// The setting by whose name nodes compare their lists.
@@ -57,19 +58,18 @@ pub(super) fn why_not_reload(listed: &[String], detail: &Detail) -> Option<Strin
     // Among originals nobody votes, and any change is taken.
     let in_force: Vec<String> = detail.nodes.iter().map(|node| node.node.clone()).collect();
     let (wanted, in_force) = (Voters::new(listed.iter().cloned()), Voters::new(in_force));
-    let changes = in_force.difference(&wanted);
-    if changes.is_empty() || detail.voters == 0 {
+    if in_force == wanted || detail.voters == 0 {
         return None;
     }
-    if let (2, 1, [other]) = (in_force.len(), wanted.len(), &changes[..]) {
+    let change = Change { now: &in_force, new: &wanted };
+    if let Some(other) = change.left_out_of_two() {
         // Whether it was seen to end is known to the daemon alone.
         return (detail.in_reach == Some(2))
             .then(|| format!("{other} runs hastmon, and could go on alone as well. Next: stop hastmon on {other}"));
     }
-    if let Some((holder, _)) = detail.kept.as_ref().filter(|(holder, votes)| *votes > 0 && !wanted.contains(holder)) {
-        return Some(format!(
-            "it is paused on {holder}, which the file does not have. Next: hastmonctl resume, then move it away"
-        ));
+    if let Some(why) = change.why_not_while_kept(detail.kept.as_ref().map(|(holder, votes)| (holder.as_str(), *votes)))
+    {
+        return Some(why);
     }
     if let Some(in_reach) = detail.in_reach.filter(|in_reach| *in_reach < detail.needed) {
         return Some(format!(
@@ -79,13 +79,7 @@ pub(super) fn why_not_reload(listed: &[String], detail: &Detail) -> Option<Strin
             detail.needed
         ));
     }
-    (changes.len() > 1).then(|| {
-        format!(
-            "hastmon runs here with the nodes {in_force}, the file has {wanted}, and a reload may add or remove one node at a time. Next: a file \
-             with one of these changes alone ({}), reloaded on all nodes; then the next",
-            changes.join(", ")
-        )
-    })
+    change.why_not_at_once().map(|why| format!("{why}. Next: {ONE_BY_ONE}"))
 }
 
 /// What stands behind the number of nodes that may fail by the file: with some of them away it is another one.
@@ -170,7 +164,7 @@ mod tests {
         assert_eq!(why_not_reload(&listed(&["a", "w"]), &now), None);
         let other = listed(&["a", "c", "w"]);
         let why = why_not_reload(&other, &now).unwrap();
-        assert!(why.contains("one node at a time") && why.contains("(b, c)"), "{why}");
+        assert!(why.contains("add or remove one node") && why.contains("b, c change"), "{why}");
         assert!(progress(&other, &now).ends_with("Next: not yet hastmonctl reload: see the errors"));
         // Two of three are gone for good.
         let alone = Detail { in_reach: Some(1), ..now };
