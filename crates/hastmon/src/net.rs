@@ -312,6 +312,20 @@ impl Dialer {
     }
 }
 
+/// Why no other host reaches a node that listens at `ip`, if it is a loopback address.
+pub(crate) fn why_nobody_reaches(listen: &Address, ip: IpAddr) -> Option<String> {
+    let is = match listen.host {
+        Host::Name(_) => format!("is {ip} on this host (see /etc/hosts),"),
+        Host::Ip(_) => "is".to_string(),
+    };
+    ip.to_canonical().is_loopback().then(|| {
+        format!(
+            "listen {listen}: that {is} a loopback address, where no other node can reach it. Name an address that the others use, or leave \
+             `listen` out"
+        )
+    })
+}
+
 /// The system would only say: "Invalid argument".
 fn may_call_from(source: IpAddr, to: IpAddr) -> io::Result<()> {
     if source.is_loopback() && !to.is_loopback() && source_to(to).is_ok_and(|own| own != to) {

@@ -3,16 +3,18 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::net::IpAddr;
 use std::path::Path;
 use std::rc::Rc;
 
-use hastmon_core::config::{Config, Program, Resource};
+use hastmon_core::config::{Address, Config, Program, Resource};
 use hastmon_core::daemon::Daemon;
 use hastmon_core::types::Role;
 
 use super::looks;
 use super::sockets::{SocketError, Sockets, listen_addresses};
 use crate::config_file::{LoadError, Source};
+use crate::net::why_nobody_reaches;
 use crate::os::realtime::Starter;
 use crate::os::thread;
 use crate::script::file::why_it_cannot_start;
@@ -41,10 +43,14 @@ pub(super) fn read(
     let parts = looks::subjects(daemon);
     let needed = daemon.resources().iter().filter(|of| matches!(of.role(), Role::Primary | Role::Secondary));
     let needed = needed.map(|of| (of.settings().name.clone(), of.settings().exec.clone())).collect();
+    let listens = daemon.config().listen.clone();
     let load = move || -> Result<_, ReloadError> {
         let config = source.load()?;
         let listen = listen_addresses(&config.listen)?;
-        let faults: Vec<_> = config.resources.iter().filter_map(|new| fault_of_new_script(new, &needed)).collect();
+        let scripts = config.resources.iter().filter_map(|new| fault_of_new_script(new, &needed));
+        let place =
+            listen.first().filter(|_| config.listen != listens).and_then(|at| fault_of_new_listen(&config, at.ip()));
+        let faults: Vec<_> = scripts.chain(place).collect();
         Ok((config, listen, faults))
     };
     async move {
@@ -56,6 +62,15 @@ pub(super) fn read(
         let sockets = Sockets::open(&config, &listen, Some(&in_use))?;
         Ok((Box::new(config), sockets))
     }
+}
+
+/// This node would be cut off from the others. Looks their names up, and waits for that.
+fn fault_of_new_listen(config: &Config, ip: IpAddr) -> Option<String> {
+    let why = why_nobody_reaches(&config.listen, ip)?;
+    let remotes = config.resources.iter().flat_map(|resource| &resource.remotes);
+    let remotes: BTreeMap<String, &Address> = remotes.map(|remote| (remote.to_string(), remote)).collect();
+    let mut found = remotes.into_values().filter_map(|remote| listen_addresses(remote).ok()).flatten();
+    found.any(|at| !at.ip().to_canonical().is_loopback()).then_some(why)
 }
 
 /// The old script would stop the resource, and this one could not start it. `needed`: what each resource has now that runs here or stands by.

@@ -10,7 +10,7 @@ use hastmon_core::config::{Address, Config, Host, Resource};
 use tokio::net::TcpSocket;
 
 use super::Findings;
-use crate::net::{is_of, source_to};
+use crate::net::{is_of, source_to, why_nobody_reaches};
 
 /// What names stand for on this host, each looked up once.
 #[derive(Debug, Default)]
@@ -66,15 +66,8 @@ pub(super) fn look_at_listen(config: &Config, names: &mut Names, answers: bool, 
     let are_elsewhere = all_remotes().any(|remote| names.ips(remote, found).iter().any(|ip| !ip.is_loopback()));
     let listen = &config.listen;
     let Some(ip) = names.ips(listen, found).first().copied() else { return };
-    if ip.is_loopback() && are_elsewhere {
-        let is = match listen.host {
-            Host::Name(_) => format!("is {ip} on this host (see /etc/hosts),"),
-            Host::Ip(_) => "is".to_string(),
-        };
-        return found.error(format!(
-            "listen {listen}: that {is} a loopback address, where no other node can reach it. Name an address that the others use, or leave \
-             `listen` out"
-        ));
+    if let Some(why) = why_nobody_reaches(listen, ip).filter(|_| are_elsewhere) {
+        return found.error(why);
     }
     let try_port = |port| try_to_bind(SocketAddr::new(ip, port));
     match try_port(0) {

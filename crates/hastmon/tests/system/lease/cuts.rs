@@ -223,3 +223,16 @@ fn all_cuts_of_five_nodes() {
         }
     });
 }
+
+#[test]
+fn a_reload_that_would_listen_where_no_other_host_reaches_changes_nothing() {
+    let Some(lab) = plan(&["a", "b", "w"]).hosts() else { return };
+    lab.run_standard();
+    let config = std::fs::read_to_string(lab.config()).unwrap();
+    let listen = format!("listen {}", lab.address("a"));
+    assert!(config.contains(&listen), "{config}");
+    lab.write_config(&config.replace(&listen, "listen 127.0.0.1"));
+    let refused = lab.ctl("a", &["reload"]);
+    assert!(refused.code != 0 && refused.stderr.contains("a loopback address"), "{refused:?}");
+    super::wait_says(&lab, "a", "lease", "3 of 3 votes");
+}
