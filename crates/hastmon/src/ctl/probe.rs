@@ -1,5 +1,6 @@
 //! `hastmonctl status --probe`: one line and an exit code, as Nagios, Icinga, Zabbix and Monit expect them of a plugin.
 
+use hastmon_core::types::Role;
 use hastmon_core::wire::reply::{Entry, ResourceStatus};
 
 use crate::ctl::view;
@@ -41,13 +42,22 @@ fn judge(entries: &[Entry<ResourceStatus>]) -> (Verdict, String) {
     if !unknown.is_empty() {
         return (Verdict::Unknown, format!("no resource of this node: {}", unknown.join(", ")));
     }
-    let view::Summary { counts, troubles } = view::summarize(entries.iter());
+    let view::Summary { counts, mut troubles } = view::summarize(entries.iter());
+    troubles.extend(entries.iter().filter_map(off_and_unheard));
     let verdict = match troubles.iter().map(|(is_grave, _)| *is_grave).max() {
         None => Verdict::Ok,
         Some(false) => Verdict::Warning,
         Some(true) => Verdict::Critical,
     };
     (verdict, troubles.into_iter().fold(counts, |text, (_, trouble)| text + "; " + &trouble))
+}
+
+/// A node in the role init has no trouble of its own with a resource that nobody runs. Among originals it hears of no primary, so it cannot tell.
+fn off_and_unheard(entry: &Entry<ResourceStatus>) -> Option<(bool, String)> {
+    let status = entry.outcome.as_ref().ok().filter(|status| status.role == Role::Init && !view::runs(status))?;
+    let has_lease = status.detail.as_ref().is_some_and(|detail| detail.voters > 0);
+    let name = &entry.resource;
+    Some((has_lease, format!("{name}: role init here, and no primary is heard (hastmonctl explain {name})")))
 }
 
 #[cfg(test)]
@@ -69,5 +79,16 @@ mod tests {
         let unknown = Entry { outcome: Err(1), ..web(&[]) };
         assert_eq!(line(unknown), ("UNKNOWN: no resource of this node: web\n".to_string(), 3));
         assert_eq!(super::line(Err("it is\noff")), ("CRITICAL: it is off\n".to_string(), 2));
+    }
+
+    #[test]
+    fn what_runs_nowhere_is_not_well_in_the_role_init_either() {
+        let code = |runs_on, voters| {
+            let mut entry = entry("web", State::Unknown, runs_on, &[]);
+            let status = entry.outcome.as_mut().unwrap();
+            (status.role, status.detail.as_mut().unwrap().voters) = (Role::Init, voters);
+            line(Ok(&[entry])).1
+        };
+        assert_eq!([code(Some("b"), 3), code(None, 3), code(None, 0)], [0, 2, 1]);
     }
 }

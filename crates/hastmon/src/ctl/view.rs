@@ -112,7 +112,7 @@ fn troubles(entry: &Entry<ResourceStatus>) -> &[Trouble] {
 }
 
 /// Whether it runs somewhere, as far as is known here.
-fn runs(status: &ResourceStatus) -> bool {
+pub(crate) fn runs(status: &ResourceStatus) -> bool {
     let is_known = status.detail.as_ref().is_some_and(|detail| detail.runs_on.is_some());
     let is_run = |worker: &hastmon_core::wire::reply::WorkerStatus| worker.state == State::Run;
     is_known || status.worker.as_ref().is_some_and(is_run)
