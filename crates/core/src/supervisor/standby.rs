@@ -151,7 +151,7 @@ pub(super) fn why_keep_lease(now: Instant, supervisor: &Supervisor) -> Option<St
 }
 
 /// What is said of a vote that is kept for a holder as a rule: it is free when that one has been fenced.
-pub(crate) fn kept_as_required(settings: &Resource, holder: &str) -> Option<String> {
+fn kept_as_required(settings: &Resource, holder: &str) -> Option<String> {
     keeps_votes(settings).then(|| Refusal::kept_for(holder))
 }
 

@@ -223,12 +223,22 @@ impl Subject<'_> {
             ),
         }));
         sentences.push(match self.absent() {
+            Some(holder) if self.fences_after_pause() => format!(
+                "{} ends it, and the fence script then TURNS {holder} OFF: if that host is well, start hastmon there first.",
+                self.resume()
+            ),
             Some(holder) => {
                 format!("{} ends it; but no other node starts {name} then before {holder} is back.", self.resume())
             }
             None => format!("{} ends it.", self.resume()),
         });
         sentences
+    }
+
+    /// A primary that is missing is turned off when the pause is over.
+    fn fences_after_pause(&self) -> bool {
+        let settings = self.supervisor.settings();
+        self.supervisor.is_paused() && settings.fence.is_some() && settings.auto_takeover
     }
 
     /// The vote of this node is kept for that one, which is not heard.
@@ -256,6 +266,12 @@ impl Subject<'_> {
             return format!(
                 "The fence script has been turning {node} off for {} s, and {me} starts {name} as soon as that is done",
                 since.as_secs()
+            );
+        }
+        if self.fences_after_pause() {
+            return format!(
+                "No other node starts {} before the pause is over and {holder} is back or turned off",
+                self.name()
             );
         }
         let takes_over = matches!(standby, Some(Standby::Takes(_)));

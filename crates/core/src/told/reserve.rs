@@ -5,7 +5,8 @@ use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
-use crate::fence::{is_fenced_pair, is_pair};
+use crate::fence::{is_fenced_pair, is_pair, keeps_votes};
+use crate::lease::Refusal;
 use crate::supervisor::Supervisor;
 use crate::supervisor::standby::{self, Standby};
 use crate::time::Instant;
@@ -135,7 +136,9 @@ pub(crate) fn reserve(now: Instant, supervisor: &Supervisor) -> Option<Reserve> 
     }
     let differ = words.keys().filter(|node| supervisor.has_another_secret(node));
     differ.for_each(|node| lacks(node, Lack::Secret, SAME_SECRET));
-    let holder = peers.bound(now).and_then(|bound| standby::kept_as_required(settings, bound.holder));
+    // Votes that are kept on purpose lack nothing.
+    let is_meant = supervisor.is_paused() || keeps_votes(settings);
+    let holder = peers.bound(now).filter(|_| is_meant).map(|bound| Refusal::kept_for(bound.holder));
     let is_lacking = |why: &&str| holder.as_deref() != Some(*why);
     let own_vote = peers.why_no_vote(now, true).filter(|why| is_lacking(&why.as_str()));
     let others = lease.unfit.iter().filter_map(|(node, unfit)| Some((node.as_str(), unfit.vote.as_deref()?)));

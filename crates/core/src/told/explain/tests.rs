@@ -243,6 +243,24 @@ fn what_a_pause_has_left_running_is_not_said_to_run_nowhere() {
     assert!(dead.contains(&(true, may_run.to_string())), "{dead:?}");
 }
 
+#[test]
+fn the_end_of_a_pause_is_said_to_turn_a_missing_primary_off_where_it_does() {
+    for (fence, told) in [("", "no other node starts r then before b is back"), ("fence /off", "TURNS b OFF")] {
+        let mut bench = DaemonBench::with_lease("", fence);
+        bench.set_role(Role::Secondary);
+        let b = bench.peer("b", Role::Primary, 100, State::Run);
+        pause(&mut bench, None);
+        bench.beat(b, 2, State::Run, Some(Ask { kept: true, ..DaemonBench::ask_of("b", Kind::Vote, 4) }));
+        bench.give(Input::Gone { conn: b, why: None });
+        let missing = Vec::from([("b".to_string(), "that host does not answer (timed out)".to_string())]);
+        let lease = LeaseReport { missing, ..lease(&bench, 2) };
+        bench.reports(State::Stopped, Some(lease));
+        let explained = explained(&bench);
+        says(&explained.paused, told);
+        assert_eq!(explained.why.iter().any(|why| why.contains("--force")), fence.is_empty(), "{:?}", explained.why);
+    }
+}
+
 /// What `status` says is wrong, and whether the resource may run unseen.
 fn troubles(bench: &DaemonBench) -> (bool, Vec<String>) {
     let detail = crate::told::status::detail(bench.now, &bench.daemon.resources()[0], None);

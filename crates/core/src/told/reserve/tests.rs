@@ -143,3 +143,15 @@ fn a_node_whose_calls_are_refused_is_named_though_it_answers() {
     bench.peer("b", Role::Secondary, 100, State::Stopped);
     assert_eq!(of(&bench), (1, Vec::new()));
 }
+
+#[test]
+fn votes_that_a_pause_keeps_are_not_missed() {
+    let mut bench = DaemonBench::bound_to_b("", Duration::from_secs(3), true);
+    bench.set_role(Role::Secondary);
+    let kept = Unfit { vote: Some(Refusal::kept_for("b")), ..Unfit::default() };
+    bench.reports(State::Stopped, Some(LeaseReport { epoch: None, ..lease(&[], says("c", kept)) }));
+    let misses_votes = |bench: &DaemonBench| of(bench).1.iter().any(|lacking| lacking.contains("gives no vote"));
+    assert!(misses_votes(&bench));
+    bench.control(&Request::Pause { resources: Vec::from([RESOURCE.to_string()]), by: "root".to_string(), span: None });
+    assert!(!misses_votes(&bench), "{:?}", of(&bench));
+}
