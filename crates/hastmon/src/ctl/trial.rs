@@ -103,6 +103,7 @@ async fn ask_all(config: &Config, resource: &Resource) -> Vec<(Address, Result<R
     for address in resource.remotes.iter().chain(resource.friends.iter().take(MAX_FRIENDS_ASKED)).cloned() {
         let (dialer, key, hello, timeout) = (dialer.clone(), resource.key.clone(), hello.encode(), resource.timeout);
         asked.spawn_local(async move {
+            // An answer counts for the node that it names, at whatever address that is.
             let call = Call { dialer, address: address.clone(), not_there: Vec::new(), key, hello, timeout };
             (address, ask(call).await)
         });
