@@ -8,7 +8,7 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use crate::config::Config;
+use crate::config::{Config, Program};
 use crate::event::Event;
 use crate::pause::PauseRecord;
 use crate::rate_limit::RateLimit;
@@ -82,6 +82,8 @@ pub struct Daemon {
     pauses: BTreeMap<String, PauseRecord>,
     /// The primaries that have waited for this daemon, likewise.
     waiting_primaries: BTreeMap<String, Waiting>,
+    /// What may run without a worker, until its resource is taken up.
+    leftovers: BTreeMap<String, Program>,
     /// Operators who wait for pauses to be known.
     waiting: Vec<WaitsForPause>,
     /// Whether a record could be written to the state directory.
@@ -138,6 +140,7 @@ impl Daemon {
             common: Common::new(seed, found.names),
             pauses: found.pauses.into_iter().map(|record| (record.resource.clone(), record)).collect(),
             waiting_primaries: found.waiting,
+            leftovers: found.left,
             waiting: Vec::new(),
             room: Ok(()),
             hardware_watchdog: None,

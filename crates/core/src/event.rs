@@ -115,6 +115,12 @@ pub enum Event {
         "the resource runs here, but this node does not hold the lease: stopping it, so that it does not run twice"
     )]
     RunsWithoutLease,
+    /// A daemon that starts finds that nobody has stopped the resource, and that nobody would find it.
+    #[error("it may still run here, from before the start of hastmon: stopping {runs}")]
+    LeftOver {
+        /// The script or the parts of that time.
+        runs: String,
+    },
     /// The resource ends by itself again and again, and is started again each time.
     #[error(
         "it has ended by itself {times} times within {} minutes, and was started again each time, because no other node can take it over: \

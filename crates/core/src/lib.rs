@@ -17,6 +17,7 @@ pub mod hardware_watchdog;
 pub mod hooks;
 mod lateness;
 pub mod lease;
+pub mod leftover;
 pub mod link;
 pub mod names;
 mod originals;

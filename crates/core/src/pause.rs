@@ -185,6 +185,11 @@ const RUNS: &str = "runs ";
 const TITLE: &str = "hastmon pause 1\n";
 
 impl PauseRecord {
+    /// Of a resource that was never paused.
+    pub(crate) fn none(resource: String) -> Self {
+        Self { resource, pause: Pause::default(), role: Role::Init, kept: false, runs: None }
+    }
+
     /// The record as a text. `unix_now_s`: the time of day, in seconds since 1970.
     pub fn to_text(&self, unix_now_s: u64) -> String {
         let Pause { version, node, paused } = &self.pause;

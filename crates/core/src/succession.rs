@@ -59,6 +59,8 @@ pub struct Found {
     pub pauses: Vec<PauseRecord>,
     /// The primaries that wait for it, by resource.
     pub waiting: BTreeMap<String, Waiting>,
+    /// What may run with no worker to look after it, by resource.
+    pub left: BTreeMap<String, Program>,
     /// What names stood for, as the daemon before has found it.
     pub names: Names,
 }

@@ -286,6 +286,15 @@ impl Worker {
         self.base.state == State::Stopped
     }
 
+    /// Whether the next daemon has to hear of what may run here (`leftover.rs`); `None`: as before.
+    pub fn leaves_something(&self) -> Option<bool> {
+        match (self.base.state, &self.duty) {
+            (State::Stopped, Duty::Primary(_) | Duty::Secondary(_)) => Some(false),
+            (State::Starting | State::Run, Duty::Primary(_)) if self.members.is_some() => Some(true),
+            _ => None,
+        }
+    }
+
     /// Until when what runs here will have ended, unless the lease is renewed; `None` when no lease says so.
     pub fn guarded(&self) -> Option<Guarded> {
         let permit = self.base.guardian.permit()?;

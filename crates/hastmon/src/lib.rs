@@ -15,6 +15,7 @@ pub mod forker;
 mod history;
 mod includes;
 mod ipc;
+mod leftover;
 mod manual;
 mod net;
 pub mod os;

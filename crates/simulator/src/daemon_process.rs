@@ -17,6 +17,7 @@ use hastmon_core::wire::session::Answer;
 use hastmon_core::worker::{Assignment, Order};
 
 use crate::agenda::Time;
+use crate::kernel::host::{Host, RESOURCE};
 use crate::kernel::ids::{HostId, Pid};
 use crate::kernel::network::EndId;
 use crate::kernel::{FromWorker, Happening, Kernel, ToWorker};
@@ -71,10 +72,10 @@ impl DaemonProcess {
         kernel.host_mut(host).daemon = Some(pid);
         let (peers, seed) =
             if kernel.lease { (PeerProtocol::Lease, kernel.rng.next()) } else { (PeerProtocol::Legacy, 1) };
-        let waiting =
-            kernel.host(host).waiting.clone().map(|waiting| (crate::kernel::host::RESOURCE.to_string(), waiting));
-        let found =
-            Found { pauses: kernel.pauses_found(host), waiting: waiting.into_iter().collect(), ..Found::default() };
+        let Host { waiting, noted, lock, .. } = kernel.host(host);
+        let waiting = waiting.iter().map(|waiting| (RESOURCE.to_string(), waiting.clone())).collect();
+        let left = noted.iter().filter(|_| lock.is_none()).map(|runs| (RESOURCE.to_string(), runs.clone())).collect();
+        let found = Found { pauses: kernel.pauses_found(host), waiting, left, ..Found::default() };
         let (core, actions) = Daemon::with_found(kernel.clock(host), config, peers, seed, found);
         let mut process = Self {
             pid,

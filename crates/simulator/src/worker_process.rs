@@ -361,6 +361,14 @@ impl WorkerProcess {
 
     /// Does what was decided; its last words, if that was the end.
     fn carry_out(&mut self, kernel: &mut Kernel, actions: Vec<Action>) -> Option<Farewell> {
+        let noted = &mut kernel.host_mut(self.host).noted;
+        match self.core.leaves_something() {
+            Some(true) if noted.as_ref() != Some(&self.core.resource().exec) => {
+                *noted = Some(self.core.resource().exec.clone())
+            }
+            Some(false) => *noted = None,
+            Some(true) | None => {}
+        }
         let timeout = self.core.resource().timeout;
         for action in actions {
             match action {

@@ -94,10 +94,11 @@ impl Daemon {
                     changes.added.push(name);
                     let found = self.pauses.remove(&settings.name);
                     let waiting = self.waiting_primaries.remove(&settings.name);
+                    let left = self.leftovers.remove(&settings.name);
                     let legacy = self.peers == PeerProtocol::Legacy;
                     let mut supervisor = Supervisor::new(&mut cx, settings, &self.config.node, legacy);
                     supervisor.set_room(&self.room);
-                    supervisor.take_up(&mut cx, found, waiting);
+                    supervisor.take_up(&mut cx, found, waiting, left);
                     supervisor
                 }
             };
@@ -124,12 +125,16 @@ impl Daemon {
         changes
     }
 
-    /// What was paused and runs on, and has left the configuration while there was no daemon, is ended.
+    /// What was paused and runs on, or was left by a killed worker, and has left the configuration while there was no daemon, is ended.
     pub(super) fn end_forgotten(&mut self, pass: &mut Pass<'_>) {
         let runs = |record: &PauseRecord| record.kept && record.pause.paused.is_some();
         let (forgotten, others) = core::mem::take(&mut self.pauses).into_iter().partition(|(_, record)| runs(record));
         self.pauses = others;
-        let forgotten: BTreeMap<String, PauseRecord> = forgotten;
+        let mut forgotten: BTreeMap<String, PauseRecord> = forgotten;
+        for (resource, runs) in core::mem::take(&mut self.leftovers) {
+            let record = forgotten.entry(resource.clone()).or_insert_with(|| PauseRecord::none(resource));
+            record.runs.get_or_insert(runs);
+        }
         let all = self.resources.iter().map(Supervisor::settings);
         // Nothing is known of its settings but what runs. It takes no part in anything but its end, which may take as long as any.
         let longest = all.max_by_key(|settings| settings.stop_timeout).cloned();

@@ -70,9 +70,11 @@ impl Event {
                 Level::Error
             }
             Self::EndsOften { .. } | Self::StartsInVain { .. } | Self::RanTwice { .. } => Level::Error,
-            Self::GivingUp(_) | Self::RemoteRunsToo { .. } | Self::RunsWithoutLease | Self::PartsFaulty { .. } => {
-                Level::Warning
-            }
+            Self::GivingUp(_)
+            | Self::RemoteRunsToo { .. }
+            | Self::RunsWithoutLease
+            | Self::LeftOver { .. }
+            | Self::PartsFaulty { .. } => Level::Warning,
             Self::HookSlow { .. } | Self::HookDropped(_) | Self::NotifyFailed { .. } | Self::EventsLost { .. } => {
                 Level::Warning
             }

@@ -12,6 +12,9 @@ use crate::names::Names;
 use crate::time::Instant;
 use crate::wire::session::{Answer, Refusal};
 
+/// To call the scripts of so many less often would not relieve a machine, and their deaths would be seen late.
+const FEW_RESOURCES: usize = 32;
+
 /// What all supervisors of a node have in common.
 #[derive(Debug, Default)]
 pub(crate) struct Common {
@@ -31,6 +34,11 @@ pub(crate) struct Common {
 impl Common {
     pub(crate) fn new(seed: u64, names: Names) -> Self {
         Self { seed, names, ..Self::default() }
+    }
+
+    /// Whether the scripts of this node could be what keeps it busy.
+    pub(super) const fn has_many(&self) -> bool {
+        self.resources > FEW_RESOURCES
     }
 
     /// What a connection is called outside of this process: no other daemon, and none after this one, has a connection of that name.

@@ -3,9 +3,11 @@
 use super::liveness::LONGEST_START;
 use super::process::end_budget;
 use super::*;
+use crate::daemon::{Daemon, PeerProtocol};
 use crate::event::GiveUp;
 use crate::lease::Grant;
 use crate::lease::{Ask, GivenBack, Kind, Release, Terms};
+use crate::succession::Found;
 use crate::testing::lease::lease_config;
 use crate::testing::{DaemonBench, RESOURCE, ms, s};
 use crate::time::Duration;
@@ -313,6 +315,68 @@ fn a_silent_worker_that_is_one_of_many_has_until_the_end_of_its_lease() {
         assert_eq!(killed(&bench), is_killed_early, "beside {others}");
         bench.wait(ms(100));
         assert!(killed(&bench), "beside {others}");
+    }
+}
+
+#[test]
+fn a_worker_that_runs_hears_that_a_reload_makes_it_one_of_many_and_of_few_again() {
+    let few = lease_config(&["b", "c"], "", "");
+    let mut many = few.clone();
+    let other = |at| crate::config::Resource { name: alloc::format!("other{at}"), ..few.resources[0].clone() };
+    many.resources.extend((0..40).map(other));
+    let mut bench = DaemonBench::without_record(few.clone());
+    bench.set_role(Role::Primary);
+    for (config, told) in [(few.clone(), None), (many.clone(), Some(true)), (many, None), (few, Some(false))] {
+        bench.take();
+        bench.reload(config);
+        assert_eq!(bench.orders(), Vec::from_iter(told.map(Order::OneOfMany)));
+    }
+}
+
+/// A daemon starts with the script `/new`, and finds that `left` may run.
+fn finds(left: &str, role_on_start: &str) -> DaemonBench {
+    let config = lease_config(&["b", "c"], "", &alloc::format!("exec /new role_on_start {role_on_start}"));
+    let mut bench = DaemonBench::without_record(config.clone());
+    let found = Found { left: [(RESOURCE.to_string(), left.into())].into(), ..Found::default() };
+    (bench.daemon, bench.actions) = Daemon::with_found(bench.now, config, PeerProtocol::Lease, 1, found);
+    bench
+}
+
+/// Role and script of the workers that were started since this was asked last.
+fn workers(bench: &mut DaemonBench) -> Vec<(Role, String)> {
+    let started = bench.started().into_iter().map(|(_, of)| (of.role, of.resource.exec.to_string())).collect();
+    bench.take();
+    started
+}
+
+#[test]
+fn what_another_script_has_left_is_stopped_by_that_one_before_anything_else() {
+    for role in [Role::Primary, Role::Secondary, Role::Watchdog, Role::Init] {
+        let mut bench = finds("/old", role.as_str());
+        assert!(bench.told().contains(&Event::LeftOver { runs: "/old".into() }));
+        assert!(matches!(bench.orders()[..], [Order::Leave { goes_on: false, .. }]), "{role}");
+        assert_eq!(workers(&mut bench), [(Role::Secondary, "/old".into())], "{role}");
+        bench.reports(State::Stopped, None);
+        bench.worker_ends();
+        assert_eq!(workers(&mut bench), [(role, "/new".into())]);
+    }
+}
+
+#[test]
+fn what_the_same_script_has_left_is_left_to_the_worker_that_finds_it() {
+    assert_eq!(workers(&mut finds("/new", "primary")), [(Role::Primary, "/new".into())]);
+    assert_eq!(workers(&mut finds("/new", "init")), [(Role::Secondary, "/new".into())], "there is none");
+}
+
+#[test]
+fn what_another_script_has_left_and_cannot_stop_stays_in_its_care() {
+    for role in [Role::Secondary, Role::Init] {
+        let mut bench = finds("/old", role.as_str());
+        bench.take();
+        bench.reports(State::Failed, None);
+        bench.worker_ends();
+        bench.wait(s(2));
+        assert_eq!(workers(&mut bench), [(Role::Secondary, "/old".into())], "{role}");
     }
 }
 

@@ -115,7 +115,7 @@ impl Supervisor {
         cx.out.push(Action::RecordPause { id, record: told });
     }
 
-    /// The resource was paused and has gone on without a daemon, and has left the configuration meanwhile: it is stopped, as after a reload.
+    /// The resource has gone on without a daemon, and has left the configuration meanwhile: it is stopped, as after a reload.
     pub(crate) fn end_forgotten(&mut self, cx: &mut Context<'_>, found: PauseRecord) {
         if !self.is_legacy() {
             self.peers.set_pause(cx.now, &self.settings, Flag::new(cx.now, found.pause));
@@ -131,8 +131,7 @@ impl Supervisor {
     /// The resource has left the configuration: if it comes back, an old pause shall not.
     pub(crate) fn forget_pause(&self, cx: &mut Context<'_>) {
         if self.peers.pause().pause().version > 0 {
-            let resource = self.settings.name.clone();
-            let record = PauseRecord { resource, pause: Pause::default(), role: Role::Init, kept: false, runs: None };
+            let record = PauseRecord::none(self.settings.name.clone());
             let id = cx.new_id();
             cx.out.push(Action::RecordPause { id, record });
         }

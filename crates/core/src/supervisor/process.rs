@@ -20,8 +20,6 @@ use crate::worker::order::Order;
 
 /// At the end of the daemon, workers that are started to stop what a killed worker has left: after so many, somebody must look.
 pub const MAX_LAST_WORKERS: u32 = 3;
-/// To call the scripts of so many less often would not relieve a machine, and their deaths would be seen late.
-const FEW_RESOURCES: usize = 32;
 /// Spreads the numbers of workers over all bits: 2^64 divided by the golden ratio.
 const SEED_STEP: u64 = 0x9e37_79b9_7f4a_7c15;
 
@@ -126,7 +124,7 @@ impl Supervisor {
         let (resource, in_haste) = (self.settings_for_worker(), lease.is_some());
         let names = cx.common.names.of(resource.addresses());
         let node = self.peers.me().to_string();
-        let is_one_of_many = cx.common.resources > FEW_RESOURCES;
+        let is_one_of_many = cx.common.has_many();
         self.latest.is_one_of_many = is_one_of_many;
         let assignment =
             Assignment { node, resource, role, changed_from, replaces, lease, in_haste, is_one_of_many, names };

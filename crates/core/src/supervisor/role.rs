@@ -18,8 +18,14 @@ use crate::worker::order::Order;
 
 impl Supervisor {
     /// Takes up what was known of a pause before the start: as long as it lasts, with the role of that time; and what runs, with the primary that
-    /// waits.
-    pub(crate) fn take_up(&mut self, cx: &mut Context<'_>, found: Option<PauseRecord>, waiting: Option<Waiting>) {
+    /// waits, or `left` without one.
+    pub(crate) fn take_up(
+        &mut self,
+        cx: &mut Context<'_>,
+        found: Option<PauseRecord>,
+        waiting: Option<Waiting>,
+        mut left: Option<Program>,
+    ) {
         let (found, waiting) = if self.is_legacy() { (None, None) } else { (found, waiting) };
         let mut role = (self.settings.role_on_start, RoleReason::Start);
         if let Some(PauseRecord { pause, role: before, kept, runs, .. }) = found {
@@ -31,13 +37,29 @@ impl Supervisor {
                 let until = self.peers.pause().ends().map_or(FOR_EVER, |ends| ends + self.settings.lease);
                 self.lease_until = (kept && before == Role::Primary).then_some(until);
                 role = (before, RoleReason::Paused);
-                self.note_program(cx, runs);
+                self.note_program(cx, runs.or(left.take()));
             }
         }
         if let Some(waiting) = waiting {
             return self.take_over_waiting(cx, &waiting);
         }
+        left.into_iter().for_each(|left| self.end_leftover(cx, left, role.0));
         self.give_role(cx, role.0, role.1);
+    }
+
+    /// Stops what an earlier worker has left, unless the worker of this role finds it by itself.
+    fn end_leftover(&mut self, cx: &mut Context<'_>, left: Program, role: Role) {
+        let looks = matches!(role, Role::Primary | Role::Secondary);
+        if looks && left == self.settings.exec {
+            return;
+        }
+        if !looks {
+            // So that a `stop` that fails is tried again.
+            self.told = Role::Primary;
+        }
+        self.event(cx, Event::LeftOver { runs: left.to_string() });
+        self.ends.left_running = Some(left);
+        self.start_worker(cx);
     }
 
     /// The resource runs here already, and its worker makes way for the next one.
@@ -145,6 +167,10 @@ impl Supervisor {
             self.settings = settings;
             self.give_role(cx, role, RoleReason::Start);
             return;
+        }
+        if self.latest.is_one_of_many != cx.common.has_many() {
+            self.latest.is_one_of_many = cx.common.has_many();
+            self.order(cx, Order::OneOfMany(cx.common.has_many()));
         }
         if settings == self.settings && !self.could_not_exchange() {
             return;

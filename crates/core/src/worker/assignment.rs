@@ -49,6 +49,7 @@ impl Assignment {
     pub fn hear(&mut self, order: Order) -> bool {
         match (order, &mut self.lease) {
             (Order::Reconfigure(resource), _) => self.resource = resource,
+            (Order::OneOfMany(is), _) => self.is_one_of_many = is,
             (Order::Pause(pause), Some(part)) => part.pause = pause,
             (Order::MustStop, Some(part)) => part.must_stop = true,
             (Order::Fenced { node, .. }, Some(part)) => part.unasked = Some(Unasked::Off(node)),

@@ -15,6 +15,7 @@ use crate::pause::{Flag, Pause};
 use crate::rest::Duties;
 use crate::time::{Duration, Instant};
 use crate::types::State;
+use crate::worker::spacing::Spacing;
 use crate::worker::to_daemon::ToDaemon;
 
 /// A secondary stands for the lease for at least so many heartbeats after it was told to.
@@ -47,6 +48,7 @@ impl Worker {
                 self.base.call(now, Hook::Complain, "a watchdog has complained");
             }
             (Order::Reconfigure(resource), _) => self.reconfigure(now, resource),
+            (Order::OneOfMany(is), _) => self.base.spacing = Spacing::new(is),
             (Order::Verdict(verdict), _) => self.on_own_verdict(now, &verdict),
             (Order::Stand { highest, released, given_back }, Duty::Secondary(_)) => {
                 self.stand(now, highest, released, given_back)

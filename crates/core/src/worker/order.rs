@@ -46,6 +46,8 @@ pub enum Order {
     Complaint,
     /// New settings; `exec` is as before.
     Reconfigure(Box<Resource>),
+    /// A reload has given this node so many resources that their scripts could be what keeps it busy, or has ended that.
+    OneOfMany(bool),
     /// The vote of this node.
     Verdict(Verdict),
     /// Secondary: stand for the lease; the vote of this node is free. Primary that waits for it: ask again, votes have become free.

@@ -1,7 +1,6 @@
 //! The start of the main daemon: all that its loop needs is opened, or it says why not and ends with the exit code for that.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
 use std::io;
 use std::process::ExitCode;
 use std::rc::Rc;
@@ -98,7 +97,7 @@ fn open_store(args: &DaemonArgs, config: &mut Config) -> Result<(Store, Found), 
     let (pauses, damaged) = store.read_pauses(clock::unix_time_s())?;
     damaged.iter().for_each(|error| ::log::error!("{error}"));
     let names = store.read_names();
-    Ok((store, Found { pauses, names, waiting: BTreeMap::new() }))
+    Ok((store, Found { pauses, names, ..Found::default() }))
 }
 
 fn start(args: &DaemonArgs, readiness: Option<Readiness>) -> Result<(), StartError> {

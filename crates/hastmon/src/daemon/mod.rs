@@ -20,7 +20,6 @@ mod trunks;
 mod votes;
 mod workers;
 
-use std::collections::BTreeMap;
 use std::io;
 use std::rc::Rc;
 
@@ -147,12 +146,12 @@ impl Shell {
         self.feeder.adopt(config.hardware_watchdog.as_deref(), config.resources.iter());
         // Before there is one, too: that of the daemon before still listens.
         self.workers.set_feeder(self.feeder.socket());
-        let waiting = match peers {
-            PeerProtocol::Lease => self.workers.find_waiting(&config).await,
-            PeerProtocol::Legacy => BTreeMap::new(),
-        };
-        self.workers.tell_of_left_over(&config, &waiting);
-        let found = Found { waiting, ..core::mem::take(&mut self.found) };
+        let mut found = core::mem::take(&mut self.found);
+        if peers == PeerProtocol::Lease {
+            found.waiting = self.workers.find_waiting(&config).await;
+            found.left = self.workers.find_leftovers();
+        }
+        self.workers.tell_of_left_over(&config, &found);
         let (mut daemon, actions) = Daemon::with_found(clock::now(), config, peers, seed(), found);
         self.events.tell(&daemon, None, started);
         let mut ended = self.carry_out(&daemon, actions);

@@ -8,7 +8,7 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
-use hastmon_core::config::{Address, Config, Resource};
+use hastmon_core::config::{Address, Config, Program, Resource};
 use hastmon_core::daemon::{Input, WorkerId};
 use hastmon_core::hooks::Exit;
 use hastmon_core::rest::Carried;
@@ -30,8 +30,8 @@ use crate::os::pidfile::{Found, Pidfile};
 use crate::os::realtime::Starter;
 use crate::os::sysexits;
 use crate::outbox::{Outbox, Refused, Unsent, outbox};
-use crate::succession;
 use crate::worker::{lock_of_note, remove_harmless_note};
+use crate::{leftover, succession};
 
 /// Orders that may wait for a worker that is stuck. When there are more, it hears no further news of polls and complaints,
 const MAX_ORDERS: usize = 64;
@@ -134,7 +134,7 @@ impl Workers {
         let known: BTreeMap<PathBuf, String> =
             names.map(|name| (lock_path(&self.pidfile, name), name.clone())).collect();
         let mut waiting = BTreeMap::new();
-        let locks = known.keys().cloned().chain(locks_beside(&self.pidfile)).collect();
+        let locks = known.keys().cloned().chain(locks_beside(&self.pidfile, lock_of_note)).collect();
         for (lock, found) in succession::find(locks).await {
             match known.get(&lock) {
                 Some(name) => _ = waiting.insert(name.clone(), found),
@@ -145,11 +145,16 @@ impl Workers {
         waiting
     }
 
+    /// What may run, and has no worker.
+    pub(super) fn find_leftovers(&self) -> BTreeMap<String, Program> {
+        leftover::find(locks_beside(&self.pidfile, leftover::lock_of))
+    }
+
     /// Says what the daemon before this one may have left running where nobody will look. A worker that ends in order removes its lock;
-    /// in other roles than init the next worker sees for itself, and so does the one that a primary waits for.
-    pub(super) fn tell_of_left_over(&self, config: &Config, waiting: &BTreeMap<String, Waiting>) {
-        let is_init =
-            |resource: &&Resource| resource.role_on_start == Role::Init && !waiting.contains_key(&resource.name);
+    /// in other roles than init the next worker sees for itself, and so does the one that a primary waits for. What is noted is stopped.
+    pub(super) fn tell_of_left_over(&self, config: &Config, found: &hastmon_core::succession::Found) {
+        let is_seen_to = |name: &String| found.waiting.contains_key(name) || found.left.contains_key(name);
+        let is_init = |resource: &&Resource| resource.role_on_start == Role::Init && !is_seen_to(&resource.name);
         for resource in config.resources.iter().filter(is_init) {
             let name = &resource.name;
             let Some(Found { pid, is_held }) = Pidfile::found(&lock_path(&self.pidfile, name)) else { continue };
@@ -283,11 +288,11 @@ fn lock_path(pidfile: &Path, resource: &str) -> PathBuf {
     name.into()
 }
 
-/// The locks of all workers that were started for this pidfile and have not ended in order, whatever their resources.
-fn locks_beside(pidfile: &Path) -> impl Iterator<Item = PathBuf> {
+/// The locks of all workers that were started for this pidfile and have left a file of some kind, whatever their resources.
+fn locks_beside(pidfile: &Path, lock_of: fn(&Path) -> Option<PathBuf>) -> impl Iterator<Item = PathBuf> {
     let start = lock_path(pidfile, "").into_os_string();
     let files = pidfile.parent().and_then(|directory| std::fs::read_dir(directory).ok()).into_iter().flatten();
-    let locks = files.filter_map(|file| lock_of_note(&file.ok()?.path()));
+    let locks = files.filter_map(move |file| lock_of(&file.ok()?.path()));
     locks.filter(move |lock| lock.as_os_str().as_encoded_bytes().starts_with(start.as_encoded_bytes()))
 }
 

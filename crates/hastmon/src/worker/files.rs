@@ -3,7 +3,10 @@
 use std::path::Path;
 use std::rc::Rc;
 
+use hastmon_core::worker::Worker;
+
 use super::orphan::Notebook;
+use crate::leftover;
 use crate::os::pidfile::Pidfile;
 
 /// The files of this worker.
@@ -12,16 +15,35 @@ pub(super) struct Files {
     /// `None`: nobody can find it.
     lock: Option<Pidfile>,
     notebook: Option<Rc<Notebook>>,
+    /// Whether it is noted that the resource may run; `None`: as the worker before has left it.
+    is_noted: Option<bool>,
 }
 
 impl Files {
     pub(super) const fn new(resource: String, lock: Option<Pidfile>, notebook: Option<Rc<Notebook>>) -> Self {
-        Self { resource, lock, notebook }
+        Self { resource, lock, notebook, is_noted: None }
     }
 
     /// Where the lock is.
     pub(super) fn lock(&self) -> Option<&Path> {
         self.lock.as_ref().map(Pidfile::path)
+    }
+
+    /// Notes that the resource may run, or that it does not. To be called before a script is.
+    #[inline(never)]
+    pub(super) fn note(&mut self, worker: &Worker) {
+        let Some(may_run) = worker.leaves_something().filter(|may_run| self.is_noted != Some(*may_run)) else { return };
+        self.is_noted = Some(may_run);
+        let Some(lock) = self.lock() else { return };
+        if !may_run {
+            leftover::remove(lock);
+        } else if let Err(error) = leftover::write(lock, worker.resource()) {
+            log::warn!(
+                target: &self.resource,
+                "cannot note beside {} what runs: {error}; if all of hastmon is killed, start it with the same file",
+                lock.display()
+            );
+        }
     }
 
     /// Makes them again if the lock is gone. Whether it was. `is_told`: the administrator knows that.
@@ -38,6 +60,7 @@ impl Files {
                 return false;
             }
         }
+        self.is_noted = None;
         let noted = self.notebook.as_ref().map_or(Ok(()), |notebook| notebook.renew(&path));
         if let Err(error) = noted {
             log::warn!(target: &self.resource, "cannot note beside {} which call of the script runs: {error}", path.display());

@@ -317,6 +317,7 @@ impl Hands {
 
     /// Does what was decided; says whether that was the end. What it calls and has a large frame is `#[inline(never)]`, see [`apart`].
     fn carry_out(&mut self, worker: &Worker, actions: Vec<Action>) -> bool {
+        self.files.note(worker);
         let resource = worker.resource();
         let mut is_over = false;
         for action in actions {

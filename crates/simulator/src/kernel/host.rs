@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use hastmon_core::config::{Config, DEFAULT_MAX_HOOKS};
+use hastmon_core::config::{Config, DEFAULT_MAX_HOOKS, Program};
 use hastmon_core::lease::record::Record;
 use hastmon_core::pause::PauseRecord;
 use hastmon_core::succession::{Bequest, Waiting};
@@ -40,6 +40,8 @@ pub(crate) struct Host {
     pub(crate) bequest: Option<Bequest>,
     /// That one was killed, and had no daemon to remove its lock.
     pub(crate) is_lock_left: bool,
+    /// What a worker has noted as running.
+    pub(crate) noted: Option<Program>,
     /// The resource runs.
     pub(crate) runs: bool,
     pub(crate) mood: Mood,
@@ -109,6 +111,7 @@ impl Host {
             waiting: None,
             bequest: None,
             is_lock_left: false,
+            noted: None,
             runs: false,
             mood,
             no_processes_left: false,

@@ -159,6 +159,7 @@ impl World {
         let lost = self.kernel.host_mut(host);
         lost.deferred.clear();
         lost.stunned = None;
+        lost.noted = None;
         (lost.up, lost.paused, lost.daemon, lost.lock, lost.waiting) = (false, false, None, None, None);
         self.kernel.set_runs(host, false, "no power");
     }

@@ -115,3 +115,39 @@ fn a_worker_that_stood_still_until_its_successor_ran_changes_nothing_when_it_wak
     wait_says(&lab, "a", "lease", "3 of 3 votes");
     assert_eq!((lab.services("a"), lab.count("a", "stop res"), lab.count("b", "start res")), (services, 0, 0));
 }
+
+/// Daemon and worker of `a` are killed, and the next daemon finds the file as `edit` leaves it. What runs is stopped by the script that has started it.
+fn is_stopped_by_the_next_daemon(edit: impl FnOnce(&Lab, String) -> String) {
+    // Long, so that the other node does not start it meanwhile.
+    let lab = plan(&["a", "b", "w"]).set("lease", "60").loopback();
+    lab.run_standard();
+    let old = worker(&lab, "a");
+    process::freeze(lab.pid("a"));
+    process::signal(old, Signal::KILL);
+    lab.kill("a");
+    wait_for("both are gone", || !process::alive(old));
+    lab.write_config(&edit(&lab, std::fs::read_to_string(lab.config()).unwrap()));
+    lab.start("a");
+    wait_for("it is stopped", || lab.running("a") == 0);
+    assert_eq!(lab.count("a", "stop res"), 1);
+    let mut note = lab.pidfile("a").into_os_string();
+    note.push(".res~runs");
+    wait_for("it is forgotten", || !std::path::Path::new(&note).exists());
+}
+
+#[test]
+fn what_was_left_without_daemon_and_worker_is_stopped_though_the_file_has_another_script() {
+    is_stopped_by_the_next_daemon(|lab, config| {
+        format!("role_on_start secondary\n{}", config.replace(lab.script("a").to_str().unwrap(), "/bin/false"))
+    });
+}
+
+#[test]
+fn what_was_left_without_daemon_and_worker_is_stopped_though_the_file_has_it_no_more() {
+    is_stopped_by_the_next_daemon(|_, config| config.replace("resource res {", "resource renamed {"));
+}
+
+#[test]
+fn what_was_left_without_daemon_and_worker_is_stopped_in_the_role_init_too() {
+    is_stopped_by_the_next_daemon(|_, config| config);
+}

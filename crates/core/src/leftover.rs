@@ -1,0 +1,76 @@
+//! What a worker notes of what may run on its node, for the case that it is killed together with its daemon, or cannot stop it. The next daemon may
+//! find another script or other parts in its file, no such resource, or the role init: nobody would know of it then.
+
+use alloc::format;
+use alloc::string::{String, ToString as _};
+
+use crate::config::{Part, Program};
+use crate::lease::record::{checksum, content};
+
+const TITLE: &str = "hastmon runs 1\nresource ";
+
+/// What may run.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Leftover {
+    /// The resource.
+    pub resource: String,
+    /// What has started it, and can stop it.
+    pub runs: Program,
+}
+
+impl Leftover {
+    /// The note. Later versions read it, so its form stays. `None`: a word of it has a line end.
+    pub fn text(resource: &str, runs: &Program) -> Option<String> {
+        let text = format!("{TITLE}{resource}\n{}\n", runs.lines()?);
+        let checksum = checksum(&text);
+        Some(text + &checksum)
+    }
+
+    /// Reads [`text`](Self::text), to the last byte; `None`: it is damaged.
+    pub fn from_text(text: &str) -> Option<Self> {
+        let (resource, lines) = content(text)?.strip_prefix(TITLE)?.split_once('\n')?;
+        Some(Self { resource: resource.to_string(), runs: Program::from_lines(lines)? })
+    }
+
+    /// Without the scripts that are gone: they stop nothing, and the node would wait for them for ever. `None`: nothing is left.
+    pub fn without(self, gone: &[String]) -> Option<Self> {
+        let runs = match self.runs {
+            Program::Script(path) if gone.contains(&path) => return None,
+            Program::Script(_) => self.runs,
+            Program::Parts(mut parts) => {
+                parts.retain(|part| !matches!(part, Part::Exec(path) if gone.contains(path)));
+                (!parts.is_empty()).then_some(Program::Parts(parts))?
+            }
+        };
+        Some(Self { runs, ..self })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn left(lines: &str) -> Leftover {
+        Leftover { resource: "my web".into(), runs: Program::from_lines(lines).unwrap() }
+    }
+
+    #[test]
+    fn a_note_is_read_as_it_was_written_and_only_as_a_whole() {
+        let left = left("address 192.0.2.9/24\nexec \"/srv/my web\"");
+        let text = Leftover::text(&left.resource, &left.runs).unwrap();
+        assert!(
+            text.starts_with("hastmon runs 1\nresource my web\naddress 192.0.2.9/24\nexec \"/srv/my web\"\n"),
+            "{text}"
+        );
+        assert_eq!(Leftover::from_text(&text), Some(left));
+        assert!((0..text.len()).all(|end| Leftover::from_text(&text[..end]).is_none()));
+    }
+
+    #[test]
+    fn what_is_left_beside_a_script_that_is_gone_is_still_stopped() {
+        let gone = ["/old".to_string()];
+        assert_eq!(left("address 192.0.2.9/24\nexec /old").without(&gone), Some(left("address 192.0.2.9/24")));
+        assert_eq!(left("exec /old").without(&gone), None);
+        assert_eq!(left("exec /new").without(&gone), Some(left("exec /new")));
+    }
+}
