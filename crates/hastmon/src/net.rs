@@ -345,13 +345,20 @@ fn nearest(own: &[IpAddr], to: IpAddr) -> Option<IpAddr> {
     own.iter().filter_map(|ip| Some((common(ip)?, *ip))).max_by_key(|(common, _)| *common).map(|(_, ip)| ip)
 }
 
-/// The addresses of this node, as far as they are no names.
+/// The addresses of this node, as far as they are no names. None where it has a name in one network and an address in another: calls into the first
+/// would leave from that address, and be lost with the second.
 pub(crate) fn literal<'a>(called: impl IntoIterator<Item = &'a Address>) -> Rc<[IpAddr]> {
-    let ips = called.into_iter().flat_map(Address::ways).filter_map(|way| match way.host {
-        Host::Ip(ip) => Some(ip),
-        Host::Name(_) => None,
-    });
-    ips.collect()
+    let mut ips = Vec::new();
+    for address in called {
+        for way in address.ways() {
+            match way.host {
+                Host::Ip(ip) => ips.push(ip),
+                Host::Name(_) if address.also.is_empty() => {}
+                Host::Name(_) => return Rc::default(),
+            }
+        }
+    }
+    ips.into()
 }
 
 /// The address that the system would call from. To connect a datagram socket sends nothing.

@@ -162,3 +162,18 @@ fn second_addresses_that_are_mixed_up_in_the_file_are_named_and_not_used() {
     stays(LONG_ENOUGH, "the first network carries all", || lab.res("a").says("lease").contains("3 of 3 votes"));
     assert_eq!(harm(&lab, "a"), before);
 }
+
+#[test]
+fn a_name_in_one_network_and_an_address_in_the_other_are_as_good_as_two_addresses() {
+    let Some(lab) = Plan::new(&NODES).lease().own_names().and_then(Plan::hosts) else { return };
+    lab.hosts().add_network(SECOND);
+    let by_name =
+        |text: String, node| text.replace(&format!(" {node} {} ", lab.ip(node)), &format!(" {node} {node}.test "));
+    lab.write_config(&NODES.into_iter().fold(config(&lab, "1", true), by_name));
+    lab.write_names(&NODES.map(|node| format!("{} {node}.test\n", lab.ip(node))).concat(), "");
+    lab.start_all();
+    lab.wait_runs("a");
+    wait_well(&lab);
+    assert_eq!(crate::support::lab::run(lab.hosts().command("a", "ip").args(["link", "set", "eth1", "down"])).code, 0);
+    stays(LONG_ENOUGH, "it runs on", || lab.running("a") == 1);
+}
