@@ -77,6 +77,8 @@ impl Worker {
         let Some(waits) = self.waits.as_ref().filter(|_| self.base.ending.is_none()) else { return };
         // Cut short, it would have to begin again.
         let is_busy = [Hook::Start, Hook::Stop].into_iter().any(|hook| self.base.is_calling(hook));
+        let is_kept =
+            self.members.as_deref().is_some_and(|members| members.is_kept() || members.kept_until(now).is_some());
         match waits.next {
             Some(Succession::GoesOn) if !is_busy => {
                 self.base.leaves_running = true;
@@ -90,6 +92,12 @@ impl Worker {
                     "the file of the next daemon has it with another script, or no more",
                     EndMode::Orphaned,
                 );
+            }
+            // The daemon has died before it could record that: the next one would take what runs for a leftover, and stop it.
+            _ if now >= waits.until && self.base.is_paused() && is_kept => {
+                let until = now + patience(self.base.heartbeat());
+                self.waits.iter_mut().for_each(|waits| waits.until = until);
+                self.tell_waiting();
             }
             _ if now >= waits.until => self.end_without_daemon(now),
             _ => self.tell_waiting(),

@@ -162,6 +162,19 @@ fn a_pause_that_it_hears_of_alone_counts() {
 }
 
 #[test]
+fn what_is_paused_without_the_daemon_knowing_waits_for_the_next_one_as_long_as_the_pause_lasts() {
+    let mut cluster = alone();
+    let paused = Some(Paused { by: "root".to_string(), since_unix_s: 0, left: None });
+    let pause = Pause { version: 1, node: "b".to_string(), paused };
+    cluster.peer("b").pause = Some(pause.clone());
+    cluster.wait(s(60));
+    assert_eq!((calls(&cluster, Hook::Stop), cluster.bench.farewell.clone()), (0, None));
+    cluster.peer("b").pause = Some(pause.next("b", None));
+    cluster.wait(s(5));
+    assert_eq!((calls(&cluster, Hook::Stop), releases(&cluster)), (1, 1));
+}
+
+#[test]
 fn the_end_takes_no_longer_than_was_promised_before_the_times_were_changed() {
     let resource = lease_config(&["b", "c"], "", "stop_timeout 3").resources.remove(0);
     let part = LeasePart { keep_until: Some(START + s(3)), promised: Some(s(1)), ..Cluster::part(None) };
