@@ -36,7 +36,7 @@ const REFUSAL: &str = "errmsg";
 /// The field by which a caller says that it has another secret than the one it has just proved to have, which is the one before.
 const ANOTHER: &str = "another";
 /// What to do, in the word that stands in the file in its short form and within a `key`.
-const SAME_SECRET: &str = "give both nodes the same `secret`";
+pub(crate) const SAME_SECRET: &str = "give both nodes the same `secret`";
 
 /// Why a session ended or did not come to be.
 #[derive(Debug, thiserror::Error)]

@@ -7,6 +7,7 @@ mod commands;
 mod drill;
 mod exec;
 mod leave;
+mod others;
 mod probe;
 mod replies;
 mod setup;

@@ -2,6 +2,7 @@
 //! resources running is replaced during a pause, and only when a majority keeps its votes for what runs; what somebody else has paused stays so.
 
 mod by_hand;
+mod edits;
 pub(crate) mod service;
 
 use std::io;
@@ -89,10 +90,16 @@ pub(crate) fn upgrade(args: &CtlArgs, no_pause: bool) -> Result<u8, ControlError
         return Ok(sysexits::CONFIG);
     }
     let control = control_path(args)?;
-    let entries = match status(&control, &[ALL_RESOURCES.to_string()]) {
+    let mut entries = match status(&control, &[ALL_RESOURCES.to_string()]) {
         Ok(entries) => entries,
         Err(why) => return refuse(sysexits::OSERR, &why),
     };
+    let (config, _) = source.read()?;
+    if let Some(why) = edits::why_interrupts(&config, &entries)? {
+        return refuse(sysexits::REFUSED, &why);
+    }
+    // The next daemon does not have the others.
+    entries.retain(|entry| config.resource(&entry.resource).is_some());
     let Some(service) = Service::find()?.filter(|service| service.is_active && is_at(service, &control)) else {
         return by_hand::replace(&control, &entries, &options(&args.common));
     };

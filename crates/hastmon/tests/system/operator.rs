@@ -463,6 +463,24 @@ fn pid_in_file(lab: &Lab) -> Option<i32> {
 }
 
 #[test]
+fn an_upgrade_is_refused_while_the_file_has_changes_that_a_restart_would_interrupt_the_service_for() {
+    let lab = plan(&["a", "b", "w"]).set("secret", "\"the one that all of them have\"").loopback();
+    lab.run_standard();
+    let config = fs::read_to_string(lab.config()).unwrap();
+    let script = lab.script("a").display().to_string();
+    for (old, new, why) in [
+        ("all of them have", "nobody has reloaded", "runs with another secret"),
+        (&script, "/bin/true", "has another script"),
+        ("resource res {", "resource renamed {", "is not in the file any more"),
+    ] {
+        lab.write_config(&config.replace(old, new));
+        let output = lab.ctl("a", &["upgrade"]);
+        assert!(output.code != 0 && output.stderr.contains(why), "{output:?}");
+    }
+    assert_eq!((lab.running("a"), lab.count("a", "stop res")), (1, 0));
+}
+
+#[test]
 fn a_daemon_without_a_service_manager_is_upgraded_under_what_runs() {
     let lab = plan(&["a", "b", "w"]).loopback();
     let program = lab.dir().join("hastmon");

@@ -1,0 +1,52 @@
+//! Changes of the file that nobody has reloaded yet: a restart puts them into force, too. Decides which of them would interrupt what runs.
+
+use hastmon_core::config::{Config, Resource};
+use hastmon_core::wire::reply::{Entry, ResourceStatus};
+
+use crate::ctl::client::ControlError;
+use crate::ctl::others::ask_others;
+use crate::session::SAME_SECRET;
+
+/// Why a restart with this file would. `entries`: what the daemon says of all its resources.
+pub(super) fn why_interrupts(
+    config: &Config,
+    entries: &[Entry<ResourceStatus>],
+) -> Result<Option<String>, ControlError> {
+    if let Some(why) = entries.iter().find_map(|entry| why_stopped(config, entry)) {
+        return Ok(Some(why));
+    }
+    let mut asked: Vec<&Resource> = Vec::new();
+    for resource in config.resources.iter().filter(|new| entries.iter().any(|entry| entry.resource == new.name)) {
+        if asked.iter().any(|other| (&other.key, &other.remotes) == (&resource.key, &resource.remotes)) {
+            continue;
+        }
+        asked.push(resource);
+        let answers = ask_others(config, resource)?;
+        // The next daemon has the secret of its file alone.
+        if let Some((node, _)) =
+            answers.iter().find(|(_, said)| said.as_ref().is_err_and(|why| why.contains(SAME_SECRET)))
+        {
+            return Ok(Some(format!(
+                "{node} runs with another secret than the file here has, and the next daemon would be cut off from it.\n\
+                 First put the same file on all nodes, and type on each: hastmonctl reload"
+            )));
+        }
+    }
+    Ok(None)
+}
+
+/// What runs here, and would be stopped for the file.
+fn why_stopped(config: &Config, Entry { resource: name, outcome }: &Entry<ResourceStatus>) -> Option<String> {
+    let status = outcome.as_ref().ok()?;
+    let detail = status.detail.as_ref().filter(|detail| detail.runs_on.as_ref() == Some(&detail.node))?;
+    let what = match config.resource(name) {
+        None => "is not in the file any more",
+        Some(new) if new.exec.to_string() != status.exec && detail.pause.is_none() => {
+            "has another script or other parts in the file"
+        }
+        Some(_) => return None,
+    };
+    Some(format!(
+        "{name} runs here, and {what}: the restart would stop it.\nIf that is meant, first: hastmonctl reload"
+    ))
+}
