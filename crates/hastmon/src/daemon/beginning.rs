@@ -2,8 +2,10 @@
 
 use std::cell::RefCell;
 use std::io;
+use std::path::Path;
 use std::process::ExitCode;
 use std::rc::Rc;
+use std::time::Duration;
 
 use hastmon_core::config::Config;
 use hastmon_core::daemon::PeerProtocol;
@@ -28,6 +30,10 @@ use crate::os::service::Manager;
 use crate::os::{clock, log, process, realtime, sysexits, title};
 use crate::resolver::Resolver;
 use crate::store::{Store, StoreError};
+
+/// The system takes a process away within this time, also on a busy machine. One that holds the pidfile for longer runs.
+const LONGEST_END: Duration = Duration::from_millis(500);
+const LOOK_EVERY: Duration = Duration::from_millis(5);
 
 /// Why the daemon does not start, or does not end well.
 #[derive(Debug, thiserror::Error)]
@@ -100,6 +106,18 @@ fn open_store(args: &DaemonArgs, config: &mut Config) -> Result<(Store, Found), 
     Ok((store, Found { pauses, names, ..Found::default() }))
 }
 
+/// The daemon before may be ending in this moment: one that was killed, or has left, is gone a little later than whoever waits for that believes.
+#[expect(clippy::disallowed_methods, reason = "the loop has not begun")]
+fn acquire_pidfile(path: &Path, patience: Duration) -> Result<Pidfile, PidfileError> {
+    let until = clock::now() + patience;
+    loop {
+        match Pidfile::acquire(path) {
+            Err(PidfileError::Held { .. }) if clock::now() < until => std::thread::sleep(LOOK_EVERY),
+            outcome => return outcome,
+        }
+    }
+}
+
 fn start(args: &DaemonArgs, readiness: Option<Readiness>) -> Result<(), StartError> {
     title::set_short_name();
     let again = forker::start_again(args.foreground)?;
@@ -109,7 +127,7 @@ fn start(args: &DaemonArgs, readiness: Option<Readiness>) -> Result<(), StartErr
     let limit = process::raise_descriptor_limit()?;
     // Before the directory changes.
     let pidfile_path = std::path::absolute(&args.pidfile)?;
-    let pidfile = Rc::new(RefCell::new(Pidfile::acquire(&args.pidfile)?));
+    let pidfile = Rc::new(RefCell::new(acquire_pidfile(&args.pidfile, LONGEST_END)?));
     let files = Files::new(Rc::clone(&pidfile));
     let statedir_wanted = args.statedir.is_none().then(|| config.statedir.clone());
     let (store, found) = open_store(args, &mut config)?;
@@ -188,5 +206,24 @@ fn go_first(realtime: bool) {
         }
     } else if let Err(error) = realtime::go_first() {
         ::log::debug!("no precedence over other processes: {error}");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    #[expect(clippy::disallowed_methods, reason = "it stands for a process that takes a moment to end")]
+    fn a_daemon_that_is_ending_is_waited_for_and_one_that_runs_is_not() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("pid");
+        let before = Pidfile::acquire(&path).unwrap();
+        assert!(matches!(acquire_pidfile(&path, LOOK_EVERY), Err(PidfileError::Held { .. })));
+        std::thread::spawn(move || {
+            std::thread::sleep(LOOK_EVERY * 10);
+            drop(before);
+        });
+        assert!(acquire_pidfile(&path, Duration::from_secs(60)).is_ok());
     }
 }
