@@ -270,7 +270,7 @@ fn troubles(now: Instant, supervisor: &Supervisor, detail: &Detail, whereabouts:
         add(true, standby.in_words());
     }
     if let Some(in_reach) = detail.in_reach.filter(|in_reach| *in_reach < detail.voters) {
-        add(in_reach < detail.needed, votes_told(now, supervisor, detail, in_reach));
+        add(in_reach < needed(supervisor), votes_told(now, supervisor, detail, in_reach));
     }
     let is_news = |told: &String| failed_starts.is_empty() || !told.contains(STARTS_HAVE_FAILED);
     // With all nodes in reach nothing else would say so before it matters.

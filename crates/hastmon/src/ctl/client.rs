@@ -316,7 +316,7 @@ fn why_unreachable(error: &io::Error, how_to_start: impl Fn() -> String) -> Stri
             "only its owner may: become root, or the user that hastmon runs as".to_string()
         }
         io::ErrorKind::ConnectionRefused => format!(
-            "hastmon has died. What ran here goes on for about the length of a lease after that, and is stopped then. If its \
+            "hastmon has died. What ran here goes on for about the length of a lease after that, and is stopped then, unless it is paused. If its \
              workers were killed as well, nobody stops it, and another node may run it, too. Start hastmon: {}",
             how_to_start()
         ),

@@ -129,6 +129,8 @@ fn of_two_nodes_the_one_that_was_stopped_in_order_is_not_waited_for() {
     bench.reports(State::Run, Some(LeaseReport { in_reach: 1, voters: 2, ..lease(&[], Vec::new()) }));
     let resource = &bench.daemon.resources()[0];
     assert_eq!(super::needed(resource), 1);
+    let troubles = crate::told::status::detail(bench.now, resource, None).troubles;
+    assert!(!troubles.is_empty() && troubles.iter().all(|trouble| !trouble.is_grave), "{troubles:?}");
     let told = crate::told::explain::explain((bench.now, bench.unix_now_s), resource, None);
     assert!(told.change.iter().any(|change| change.contains("runs it without the vote of b")), "{:?}", told.change);
 }
