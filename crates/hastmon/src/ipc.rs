@@ -43,6 +43,8 @@ pub(crate) enum ToWorker {
     Order(Order),
     /// Connections leave from this address from now on; those that are open stay.
     Source(Option<std::net::IpAddr>),
+    /// A name stands for other addresses now: connections that are made from now on go there.
+    Moved(String, Vec<std::net::IpAddr>),
     /// Where promises are heard for the hardware watchdog from now on; `None`: nowhere.
     Feeder(Option<std::path::PathBuf>),
     /// The lock may be gone, by which others find it: it looks, and makes it again. Says whether that has been told to the administrator.

@@ -94,6 +94,11 @@ impl Daemon {
         names.collect()
     }
 
+    /// What they stand for, as far as that is known.
+    pub const fn names(&self) -> &crate::names::Names {
+        &self.common.names
+    }
+
     pub(super) fn stands_for(&self, item: &Address, address: IpAddr) -> bool {
         let address = address.to_canonical();
         item.ways().any(|way| match &way.host {

@@ -25,6 +25,7 @@ use crate::worker::assignment::LeasePart;
 use crate::worker::base::Base;
 use crate::worker::to_daemon::ToDaemon;
 
+mod beside;
 mod candidate;
 mod free;
 mod lender;
@@ -212,7 +213,11 @@ impl Members {
         } else {
             self.next_beat
         };
-        [Some(next_beat), silence, candidacy].into_iter().flatten().min().unwrap_or(next_beat)
+        [Some(next_beat), silence, candidacy, self.next_call_beside(base)]
+            .into_iter()
+            .flatten()
+            .min()
+            .unwrap_or(next_beat)
     }
 
     /// Whether this node stands for the lease, or would if enough others were in reach.
@@ -239,6 +244,7 @@ impl Members {
     /// What depends on the time alone. `hears_primary`: the primary beats to this node.
     pub(crate) fn on_timer(&mut self, now: Instant, base: &mut Base, hears_primary: bool) {
         self.drop_silent(now, base);
+        self.call_beside(now, base);
         self.count_on_kept();
         if self.role == Role::Secondary && matches!(base.state, State::Run | State::Stopping | State::Failed) {
             // Votes carry what a secondary finds running, even if this node has lost all record of them: they stay bound until it is stopped.
@@ -275,6 +281,11 @@ impl Members {
             self.beat_soon(now, base);
         }
         self.seek_votes(now, base);
+    }
+
+    /// What the others say of themselves changes in the next heartbeats, and an operator looks.
+    pub(crate) fn listen_closely(&mut self) {
+        self.awake = self.awake.max(REST_BEATS);
     }
 
     /// Something is waited for that the answer to a beat tells.

@@ -177,6 +177,7 @@ impl Worker {
     /// The resource is paused, or no longer.
     pub(super) fn on_pause(&mut self, now: Instant, pause: Pause) {
         self.base.flag = Flag::new(now, pause);
+        self.members.iter_mut().for_each(|members| members.listen_closely());
         if matches!(self.duty, Duty::Secondary(_)) && self.base.is_paused() {
             self.stand_down();
         }

@@ -37,6 +37,11 @@ impl Spacing {
         Self { answer: None, quickest: Duration::MAX, beats: 1, most_beats, not_before, busy_until }
     }
 
+    /// The node has so many resources that they could be what keeps it busy.
+    pub(crate) const fn is_one_of_many(&self) -> bool {
+        self.most_beats > 1
+    }
+
     /// A call has ended. How much later the next one comes than it would otherwise. `answer`: what the script has said, if it came to that.
     pub(crate) fn note(
         &mut self,

@@ -246,6 +246,9 @@ impl Shell {
                             self.events.note_statuses(resource, &report.statuses);
                         }
                     }
+                    Input::Resolved(name, Ok(found)) if daemon.names().has_moved(name, found) => {
+                        self.workers.tell_moved(name, found);
+                    }
                     // The next one has heard nothing yet.
                     Input::HardwareWatchdog(_) => self.workers.set_feeder(self.feeder.socket()),
                     _ => {}

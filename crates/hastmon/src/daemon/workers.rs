@@ -106,6 +106,14 @@ impl Workers {
         }
     }
 
+    /// A name stands for other addresses. A worker that calls it again has no time to find that out.
+    pub(super) fn tell_moved(&self, name: &str, addresses: &[IpAddr]) {
+        let moved = || ToWorker::Moved(name.to_string(), addresses.to_vec());
+        // One that is stuck is not killed for it.
+        let listening = self.running.iter().filter(|(_, handle)| handle.orders.room() > MAX_DUE_ORDERS);
+        listening.for_each(|(id, _)| _ = self.tell(*id, moved(), Vec::new()));
+    }
+
     /// Where workers are heard by what feeds the hardware watchdog, if there is one. Another one has to be told everything.
     pub(super) fn set_feeder(&mut self, feeder: Option<PathBuf>) {
         self.feeder.clone_from(&feeder);

@@ -107,6 +107,11 @@ impl Links {
         self.dialer.source = source;
     }
 
+    /// The main daemon has found other addresses for a name.
+    pub(super) fn on_moved(&self, name: String, addresses: Vec<IpAddr>) {
+        self.dialer.resolver.learn(name, addresses);
+    }
+
     /// Makes a connection to another node and keeps it.
     pub(super) fn connect(&mut self, link: LinkId, address: Address, resource: &Resource) {
         match self.introduction.clone() {

@@ -292,6 +292,10 @@ impl Hands {
                 self.links.set_source(source);
                 None
             }
+            Some((ToWorker::Moved(name, addresses), _)) => {
+                self.links.on_moved(name, addresses);
+                None
+            }
             Some((ToWorker::Feeder(feeder), _)) => {
                 self.promises.set_feeder(feeder);
                 // It is told now.

@@ -66,6 +66,7 @@ pub(super) async fn wait_for_predecessor(
             Err(_) => {}
             Ok(Ok(Some((ToWorker::Source(source), _)))) => setup.source = source,
             Ok(Ok(Some((ToWorker::Feeder(feeder), _)))) => setup.feeder = feeder,
+            Ok(Ok(Some((ToWorker::Moved(name, addresses), _)))) => setup.assignment.names.insert(name, addresses),
             // It has none yet, and has not looked yet.
             Ok(Ok(Some((ToWorker::RenewLock(_) | ToWorker::LookAgain, _)))) => {}
             Ok(Ok(Some((ToWorker::Serve { link, .. }, _)))) => {

@@ -124,3 +124,40 @@ fn nodes_with_both_versions_of_ip_are_connected_while_a_firewall_swallows_one() 
     stays(LONG_ENOUGH, "it goes on there", || lab.running(other) == 1);
     lab.assert_never_two();
 }
+
+#[test]
+fn nodes_that_get_new_addresses_beside_the_old_ones_may_lose_those_when_their_names_are_looked_up_again() {
+    let Some(lab) = Plan::new(&NODES).lease().own_names().and_then(Plan::hosts) else { return };
+    write_config(&lab);
+    let config = std::fs::read_to_string(lab.config()).unwrap();
+    let everywhere = |text: String, node| text.replace(&format!("listen tcp4://{}", lab.listens(node)), "");
+    lab.write_config(&NODES.into_iter().fold(config, everywhere));
+    lab.write_names(&names(&lab), "");
+    lab.start_all();
+    let (primary, _) = wait_well(&lab);
+    let on =
+        |node, line: String| assert_eq!(run(lab.hosts().command(node, "sh").args(["-c", &line])).code, 0, "{line}");
+    let new = |node| std::net::Ipv4Addr::from_bits(lab.ip(node).to_bits() + 10);
+    for node in NODES {
+        on(
+            node,
+            format!(
+                "echo 1 >/proc/sys/net/ipv4/conf/eth0/promote_secondaries && ip addr add {}/24 dev eth0",
+                new(node)
+            ),
+        );
+    }
+    lab.write_names(&NODES.map(|node| format!("{} {node}.test\n", new(node))).concat(), "");
+    for node in NODES {
+        assert_eq!(lab.ctl(node, &["reload"]).code, 0);
+        wait_for("the names are looked up", || {
+            let text = std::fs::read_to_string(lab.state_dir(node).join("names")).unwrap_or_default();
+            NODES.into_iter().filter(|other| *other != node).all(|other| text.contains(&format!(" {}\n", new(other))))
+        });
+    }
+    // Until the workers rest.
+    stays(LONG_ENOUGH, "it runs on", || lab.running(primary) == 1);
+    NODES.into_iter().for_each(|node| on(node, format!("ip addr del {}/24 dev eth0", lab.ip(node))));
+    stays(LONG_ENOUGH, "it runs on", || lab.running(primary) == 1);
+    assert_eq!(lab.count(primary, "stop res"), 0);
+}

@@ -131,6 +131,7 @@ impl Members {
             return;
         }
         *waits_since = None;
+        member.is_called_beside = false;
         member.in_touch = member.in_touch.map(|(since, _)| (since, now));
         member.session = heard.session.or(member.session);
         if let Some(why) = &heard.no_fetch {

@@ -47,6 +47,8 @@ pub(super) struct Member {
     pub(super) is_outdated: bool,
     /// That one is being made.
     pub(super) next: Option<LinkId>,
+    /// One was begun because this one is silent.
+    pub(super) is_called_beside: bool,
     /// Since when it is connected, and when it has answered last; the same of before, when it is not.
     pub(super) in_touch: Option<(Instant, Instant)>,
 }
@@ -74,6 +76,7 @@ impl Member {
             session: None,
             is_outdated: false,
             next: None,
+            is_called_beside: false,
             in_touch: None,
         }
     }
@@ -140,8 +143,10 @@ impl Member {
     /// The next connection could not be made. The one in use goes on.
     pub(super) fn lose_next(&mut self, base: &mut Base, why: String) {
         self.next = None;
-        let remote = self.name();
-        self.unreached.tell(base, remote, why);
+        if self.is_outdated {
+            let remote = self.name();
+            self.unreached.tell(base, remote, why);
+        }
     }
 
     /// The connection, or the attempt to make it, has come to nothing.

@@ -1,0 +1,79 @@
+//! A connection that has fallen silent under a lease that runs out: decides when the holder calls that node once more, beside it. An address that was
+//! taken away, or a firewall that has forgotten its connections, ends none of them, and `timeout` would be over too late.
+
+use super::Members;
+use super::member::{Link, Member};
+use crate::time::{Duration, Instant};
+use crate::worker::action::Action;
+use crate::worker::base::Base;
+
+/// An answer is waited for this part of a heartbeat first: a worker that rests wakes half a heartbeat before the end of its lease.
+const WAIT_PARTS: u32 = 8;
+/// But no less than this: a busy machine is late by as much.
+const LEAST_WAIT: Duration = Duration::from_millis(50);
+
+impl Members {
+    /// When this member is called beside its connection: once for each silence, in the last heartbeat of the lease.
+    fn beside_at(&self, base: &Base, member: &Member) -> Option<Instant> {
+        let Link::Up { waits_since: Some(since), .. } = member.link else { return None };
+        // Among many resources silence is of a busy machine, as a rule, and handshakes would make it busier.
+        let may_call = !member.is_called_beside && member.next.is_none() && !base.spacing.is_one_of_many();
+        let ends = self.lease_ends().filter(|_| may_call && base.ending.is_none())?;
+        Some((since + (base.heartbeat() / WAIT_PARTS).max(LEAST_WAIT)).max(ends - base.heartbeat()))
+    }
+
+    pub(super) fn next_call_beside(&self, base: &Base) -> Option<Instant> {
+        self.list.iter().filter_map(|member| self.beside_at(base, member)).min()
+    }
+
+    pub(super) fn call_beside(&mut self, now: Instant, base: &mut Base) {
+        while let Some(at) =
+            self.list.iter().position(|member| self.beside_at(base, member).is_some_and(|at| now >= at))
+        {
+            let Some(member) = self.list.get_mut(at) else { return };
+            let link = base.new_link();
+            (member.next, member.is_called_beside) = (Some(link), true);
+            base.act(Action::Connect(link, member.address.clone()));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::hooks::Hook;
+    use crate::testing::lease::Cluster;
+    use crate::testing::s;
+    use crate::types::Role;
+    use crate::worker::{Action, Order};
+
+    fn holder(is_one_of_many: bool) -> Cluster {
+        // Without a word of its own the connection would be given up when the lease is over.
+        let mut cluster = Cluster::new(Role::Primary, &["b", "c"], "", "timeout 20");
+        cluster.order(Order::OneOfMany(is_one_of_many));
+        cluster.wait(s(2));
+        cluster.take();
+        cluster
+    }
+
+    fn calls(cluster: &Cluster) -> usize {
+        cluster.count(|action| matches!(action, Action::Connect(..)))
+    }
+
+    #[test]
+    fn a_holder_whose_connections_die_without_a_word_calls_again_in_time_unless_it_is_one_of_many() {
+        for is_one_of_many in [false, true] {
+            let mut cluster = holder(is_one_of_many);
+            cluster.peers.iter_mut().for_each(|peer| peer.link = None);
+            cluster.wait(s(10));
+            assert_eq!(cluster.hooks().iter().any(|(_, hook)| *hook == Hook::Stop), is_one_of_many);
+        }
+    }
+
+    #[test]
+    fn a_node_that_is_silent_is_not_called_again_while_the_others_carry_the_lease() {
+        let mut cluster = holder(false);
+        cluster.peer("c").is_mute = true;
+        cluster.wait(s(10));
+        assert_eq!(calls(&cluster), 0);
+    }
+}
