@@ -65,7 +65,8 @@ pub fn trouble_of(own: IpAddr) -> Option<String> {
 pub fn trouble_of_all(like: IpAddr) -> Option<String> {
     let links = system::links(like).ok()?;
     let outside = links.iter().filter(|link| !link.is_loopback && !link.held.is_empty());
-    outside.map(Link::trouble).collect::<Option<Vec<_>>>()?.into_iter().next()
+    let troubles = outside.map(Link::trouble).collect::<Option<Vec<_>>>()?;
+    Some(troubles.into_iter().next().unwrap_or_else(|| "no interface has an address".to_string()))
 }
 
 impl Address {

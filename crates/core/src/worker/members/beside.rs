@@ -3,6 +3,7 @@
 
 use super::Members;
 use super::member::{Link, Member};
+use crate::fence::is_fenced_pair;
 use crate::time::{Duration, Instant};
 use crate::worker::action::Action;
 use crate::worker::base::Base;
@@ -13,12 +14,17 @@ const WAIT_PARTS: u32 = 8;
 const LEAST_WAIT: Duration = Duration::from_millis(50);
 
 impl Members {
-    /// When this member is called beside its connection: once for each silence, in the last heartbeat of the lease.
+    /// When this member is called beside its connection: once for each silence, in the last heartbeat before that has consequences.
     fn beside_at(&self, base: &Base, member: &Member) -> Option<Instant> {
         let Link::Up { waits_since: Some(since), .. } = member.link else { return None };
-        // Among many resources silence is of a busy machine, as a rule, and handshakes would make it busier.
-        let may_call = !member.is_called_beside && member.next.is_none() && !base.spacing.is_one_of_many();
-        let ends = self.lease_ends().filter(|_| may_call && base.ending.is_none())?;
+        let may_call = !member.is_called_beside && member.next.is_none() && base.ending.is_none();
+        let ends = match self.lease_ends().filter(|_| may_call)? {
+            // Of two nodes the lease goes on, and the other one is turned off then.
+            ends if is_fenced_pair(&base.resource) => ends.min(member.heard_at + base.resource.lease),
+            // Among many resources silence is of a busy machine, as a rule, and handshakes would make it busier.
+            _ if base.spacing.is_one_of_many() => return None,
+            ends => ends,
+        };
         Some((since + (base.heartbeat() / WAIT_PARTS).max(LEAST_WAIT)).max(ends - base.heartbeat()))
     }
 
@@ -67,6 +73,18 @@ mod tests {
             cluster.wait(s(10));
             assert_eq!(cluster.hooks().iter().any(|(_, hook)| *hook == Hook::Stop), is_one_of_many);
         }
+    }
+
+    #[test]
+    fn of_two_hosts_the_other_one_is_called_again_before_it_is_turned_off() {
+        let resource = crate::testing::lease::lease_config(&["b"], "", "fence /off timeout 20").resources.remove(0);
+        let mut cluster = Cluster::of(Role::Primary, resource, &["b"]);
+        cluster.peer("b").keeps = true;
+        cluster.wait(s(2));
+        cluster.take();
+        cluster.peer("b").link = None;
+        cluster.wait(s(2));
+        assert_eq!(calls(&cluster), 1);
     }
 
     #[test]

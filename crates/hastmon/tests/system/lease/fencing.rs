@@ -150,6 +150,17 @@ fn of_two_hosts_the_one_without_a_link_has_nobody_fenced() {
     assert_eq!(lab.count("a", "fence res b"), 0);
 }
 
+#[test]
+fn of_two_hosts_the_one_without_an_address_has_nobody_fenced() {
+    let Some(lab) = plan(&["a", "b"]).hosts() else { return };
+    lab.fence_by("exit 1", "");
+    lab.run_standard();
+    assert_eq!(crate::support::lab::run(lab.hosts().command("a", "ip").args(["addr", "flush", "dev", "eth0"])).code, 0);
+    wait_line(&lab, "a", &["[WARNING]", "b is not turned off", "no interface has an address"]);
+    lab.wait_call("b", "fence res a", 1);
+    assert_eq!(lab.count("a", "fence res b"), 0);
+}
+
 /// It will not come back, and a new host is to take its place.
 #[test]
 fn of_two_hosts_the_dead_one_is_replaced_by_a_new_one_of_the_same_name() {
