@@ -100,7 +100,7 @@ pub(crate) fn standby(now: Instant, supervisor: &Supervisor) -> Option<Standby> 
     }
     if let Some(left) = supervisor.holds_off(now) {
         if let Some((_, RoleReason::GaveUp(why @ GiveUp::EndsOften { .. }))) = supervisor.role_since() {
-            return Some(Standby::Waits(left, format!("{why} here")));
+            return Some(Standby::Waits(left, format!("{why} on {}", supervisor.peers().me())));
         }
         let failed = supervisor.failures(now).next();
         let failed = failed.map_or(String::new(), |failure| format!(" ({failure})"));

@@ -135,7 +135,9 @@ pub(super) fn look_at_calls(
             !try_to_bind(SocketAddr::new(ip, 0)).is_err_and(|error| error.kind() == io::ErrorKind::AddrNotAvailable)
         };
         let what_to_do = if known_as.parse().is_ok_and(|ip| !is_ours(ip)) {
-            format!("No interface here has {known_as}: correct the address of {own} in the file")
+            format!(
+                "No interface here has {known_as}: correct the address of {own} in the file, unless a router passes it on to this host"
+            )
         } else {
             format!("Set `listen {known_as}` in `on {own}`, or add {source} to the `friends` of the others")
         };

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use hastmon_core::lease::Voters;
 use hastmon_core::lease::change::{Change, ONE_BY_ONE};
+use hastmon_core::types::{Role, State};
 use hastmon_core::wire::detail::Detail;
 
 /// The setting by whose name nodes compare their lists.
@@ -41,7 +42,12 @@ pub(super) fn progress(listed: &[String], detail: &Detail) -> String {
     if !gone.is_empty() {
         text += &format!(". Not in it any more, and still there: {}; stop hastmon there", gone.join(" "));
     }
-    if !silent.is_empty() {
+    if !silent.is_empty() && detail.in_reach == Some(detail.voters) {
+        text += &format!(
+            ". Answers, and does not call this node: {}; if that lasts, look at the firewall of this host",
+            silent.join(" ")
+        );
+    } else if !silent.is_empty() {
         text += &format!(". Not connected: {}; each needs this file, and hastmon that runs", silent.join(" "));
     }
     if others.is_empty()
@@ -105,6 +111,12 @@ pub(super) fn reserve(resource: &str, may_fail: usize, detail: &Detail) -> Optio
         (None, _) if detail.is_unsure => {
             format!("it is not known here whether it runs (hastmonctl explain {resource})")
         }
+        // A watchdog has that from the answers of the others.
+        (None, _)
+            if detail.nodes.iter().any(|node| node.role == Some(Role::Watchdog) && node.state == Some(State::Run)) =>
+        {
+            "it runs, and its primary does not call this node".to_string()
+        }
         (None, _) => format!("nobody runs it now (hastmonctl explain {resource})"),
         (Some(_), 0) => "no node may fail now".to_string(),
         (Some(_), now) => format!("{now} may fail now"),
@@ -116,7 +128,6 @@ pub(super) fn reserve(resource: &str, may_fail: usize, detail: &Detail) -> Optio
 #[cfg(test)]
 mod tests {
     use super::*;
-    use hastmon_core::types::Role;
     use hastmon_core::wire::detail::{Difference, NodeDetail};
 
     fn detail(connected: &[&str], silent: &[&str], others: &[&str]) -> Detail {
@@ -155,6 +166,17 @@ mod tests {
         detail.is_unsure = true;
         assert!(reserve("web", 1, &detail).unwrap().starts_with("web: it is not known here whether it runs"));
         assert_eq!(than_now(1, None), " when all of them work", "nobody is there to ask");
+    }
+
+    #[test]
+    fn a_witness_that_nobody_can_call_is_sent_to_its_own_firewall() {
+        let mut detail = Detail { in_reach: Some(3), may_fail: Some(0), ..detail(&["a"], &["b", "c"], &[]) };
+        (detail.nodes[0].role, detail.nodes[0].state) = (Some(Role::Watchdog), Some(State::Run));
+        assert!(
+            progress(&listed(&["a", "b", "c"]), &detail)
+                .ends_with("b c; if that lasts, look at the firewall of this host")
+        );
+        assert_eq!(reserve("web", 1, &detail).unwrap(), "web: it runs, and its primary does not call this node");
     }
 
     #[test]
