@@ -95,7 +95,8 @@ pub(crate) fn upgrade(args: &CtlArgs, no_pause: bool) -> Result<u8, ControlError
         Err(why) => return refuse(sysexits::OSERR, &why),
     };
     let (config, _) = source.read()?;
-    if let Some(why) = edits::why_interrupts(&config, &entries)? {
+    let is_edited = about(&control).and_then(|about| about.runs).is_some_and(|(_, digest)| digest != config.digest());
+    if let Some(why) = edits::why_interrupts(&config, &entries, is_edited)? {
         return refuse(sysexits::REFUSED, &why);
     }
     // The next daemon does not have the others.

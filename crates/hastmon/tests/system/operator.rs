@@ -467,9 +467,11 @@ fn an_upgrade_is_refused_while_the_file_has_changes_that_a_restart_would_interru
     let lab = plan(&["a", "b", "w"]).set("secret", "\"the one that all of them have\"").loopback();
     lab.run_standard();
     let config = fs::read_to_string(lab.config()).unwrap();
+    wait_for("a hears b", || lab.ctl("a", &["status", "--probe"]).code == 0);
     let script = lab.script("a").display().to_string();
     for (old, new, why) in [
         ("all of them have", "nobody has reloaded", "runs with another secret"),
+        (&lab.address("b"), &format!("tcp4://{}:1", lab.ip("b")), "would not reach b"),
         (&script, "/bin/true", "has another script"),
         ("resource res {", "resource renamed {", "is not in the file any more"),
     ] {

@@ -7,10 +7,11 @@ use crate::ctl::client::ControlError;
 use crate::ctl::others::ask_others;
 use crate::session::SAME_SECRET;
 
-/// Why a restart with this file would. `entries`: what the daemon says of all its resources.
+/// Why a restart with this file would. `entries`: what the daemon says of all its resources; `is_edited`: it runs with another file.
 pub(super) fn why_interrupts(
     config: &Config,
     entries: &[Entry<ResourceStatus>],
+    is_edited: bool,
 ) -> Result<Option<String>, ControlError> {
     if let Some(why) = entries.iter().find_map(|entry| why_stopped(config, entry)) {
         return Ok(Some(why));
@@ -31,8 +32,23 @@ pub(super) fn why_interrupts(
                  First put the same file on all nodes, and type on each: hastmonctl reload"
             )));
         }
+        let mut lost = answers.iter().filter(|(node, _)| is_edited && is_connected(entries, &resource.name, node));
+        if let Some((node, why)) = lost.find_map(|(node, said)| Some((node, said.as_ref().err()?))) {
+            return Ok(Some(format!(
+                "the file has changes that are not in force, and with them the next daemon would not reach {node}: {why}.\n\
+                 First put the same file on all nodes, and type on each: hastmonctl reload"
+            )));
+        }
     }
     Ok(None)
+}
+
+/// Whether the daemon hears that node now.
+fn is_connected(entries: &[Entry<ResourceStatus>], resource: &str, node: &str) -> bool {
+    let status =
+        entries.iter().filter(|entry| entry.resource == resource).filter_map(|entry| entry.outcome.as_ref().ok());
+    let mut nodes = status.filter_map(|status| status.detail.as_ref()).flat_map(|detail| &detail.nodes);
+    nodes.any(|known| known.node == node && known.role.is_some())
 }
 
 /// What runs here, and would be stopped for the file.
