@@ -67,8 +67,16 @@ impl Trunks {
         me: &str,
         is_used: impl Fn(TrunkId) -> bool,
     ) -> Option<TrunkId> {
-        if let Some((&id, trunk)) = self.all.iter().find(|(_, trunk)| trunk.address == *to && trunk.key == settings.key)
+        // A few workers may wake, and find out for themselves: until then `status` counts the vote of a dead host.
+        let patience = if cx.common.has_many() {
+            silence_limit(settings)
+        } else {
+            settings.timeout.max(settings.heartbeat_interval * 2)
+        };
+        if let Some((&id, trunk)) =
+            self.all.iter_mut().find(|(_, trunk)| trunk.address == *to && trunk.key == settings.key)
         {
+            trunk.patience = trunk.patience.max(patience);
             match trunk.state {
                 State::Up { .. } => return Some(id),
                 State::Opening => return None,
@@ -93,7 +101,7 @@ impl Trunks {
                 timeout,
                 greeting,
             });
-            self.all.insert(id, Trunk { address, key, patience: silence_limit(settings), state: State::Opening });
+            self.all.insert(id, Trunk { address, key, patience, state: State::Opening });
         }
         None
     }

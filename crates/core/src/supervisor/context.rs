@@ -37,7 +37,7 @@ impl Common {
     }
 
     /// Whether the scripts of this node could be what keeps it busy.
-    pub(super) const fn has_many(&self) -> bool {
+    pub(crate) const fn has_many(&self) -> bool {
         self.resources > FEW_RESOURCES
     }
 
