@@ -8,11 +8,10 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use crate::config::{Config, Program};
+use crate::config::Config;
 use crate::event::Event;
-use crate::pause::PauseRecord;
 use crate::rate_limit::RateLimit;
-use crate::succession::{Found, Waiting};
+use crate::succession::{Earlier, Found};
 use crate::supervisor::{Common, Context, Supervisor, WorkerExit};
 use crate::time::{Duration, Instant};
 use crate::ways::{self, Reporter, Ways};
@@ -78,12 +77,8 @@ pub struct Daemon {
     trunks: BTreeMap<ConnId, Trunk>,
     keeper: Keeper,
     common: Common,
-    /// What was known of pauses at the start, of resources that have not been taken up since.
-    pauses: BTreeMap<String, PauseRecord>,
-    /// The primaries that have waited for this daemon, likewise.
-    waiting_primaries: BTreeMap<String, Waiting>,
-    /// What may run without a worker, until its resource is taken up.
-    leftovers: BTreeMap<String, Program>,
+    /// What was found at the start, of resources that have not been taken up since.
+    earlier: BTreeMap<String, Earlier>,
     /// Operators who wait for pauses to be known.
     waiting: Vec<WaitsForPause>,
     /// Whether a record could be written to the state directory.
@@ -137,10 +132,8 @@ impl Daemon {
             sessions: BTreeMap::new(),
             trunks: BTreeMap::new(),
             keeper: Keeper::default(),
-            common: Common::new(seed, found.names),
-            pauses: found.pauses.into_iter().map(|record| (record.resource.clone(), record)).collect(),
-            waiting_primaries: found.waiting,
-            leftovers: found.left,
+            common: Common::new(seed, found.names.clone()),
+            earlier: found.sorted(),
             waiting: Vec::new(),
             room: Ok(()),
             hardware_watchdog: None,
@@ -151,8 +144,6 @@ impl Daemon {
         let mut pass = Pass { now, out: &mut out };
         daemon.apply(&mut pass, config);
         daemon.end_forgotten(&mut pass);
-        // Later they wait no more.
-        daemon.waiting_primaries.clear();
         daemon.give_turns(&mut pass);
         (daemon, out)
     }

@@ -25,6 +25,7 @@ pub mod orphan;
 pub mod pause;
 pub mod rate_limit;
 pub mod rest;
+pub mod roles;
 pub mod succession;
 pub mod supervisor;
 #[cfg(test)]

@@ -9,6 +9,7 @@ use crate::config::Program;
 use crate::lease::{Grant, Unasked, Voters};
 use crate::names::Names;
 use crate::pause::PauseRecord;
+use crate::roles::{Kept, Roles};
 use crate::time::{Duration, Instant};
 use crate::timing::terms;
 use crate::types::Role;
@@ -61,8 +62,34 @@ pub struct Found {
     pub waiting: BTreeMap<String, Waiting>,
     /// What may run with no worker to look after it, by resource.
     pub left: BTreeMap<String, Program>,
+    /// The roles that the daemon before had when it left.
+    pub roles: Roles,
     /// What names stood for, as the daemon before has found it.
     pub names: Names,
+}
+
+/// The same of one resource.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Earlier {
+    pub(crate) pause: Option<PauseRecord>,
+    pub(crate) waiting: Option<Waiting>,
+    pub(crate) left: Option<Program>,
+    pub(crate) role: Option<Kept>,
+}
+
+impl Found {
+    /// By resource.
+    pub(crate) fn sorted(self) -> BTreeMap<String, Earlier> {
+        let mut all: BTreeMap<String, Earlier> = BTreeMap::new();
+        for record in self.pauses {
+            let earlier = all.entry(record.resource.clone()).or_default();
+            earlier.pause = Some(record);
+        }
+        self.waiting.into_iter().for_each(|(name, waiting)| all.entry(name).or_default().waiting = Some(waiting));
+        self.left.into_iter().for_each(|(name, left)| all.entry(name).or_default().left = Some(left));
+        self.roles.0.into_iter().for_each(|(name, role)| all.entry(name).or_default().role = Some(role));
+        all
+    }
 }
 
 /// What becomes of what runs when the next worker is there.

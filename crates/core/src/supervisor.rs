@@ -11,7 +11,7 @@ use crate::daemon::action::Action;
 use crate::daemon::ids::{ConnId, WorkerId};
 use crate::event::{Event, RoleReason, WorkerFault};
 use crate::originals::primaries::Originals;
-use crate::time::Instant;
+use crate::time::{Duration, Instant};
 use crate::types::Role;
 use crate::worker::order::Order;
 use crate::worker::report::Report;
@@ -116,6 +116,8 @@ pub struct Supervisor {
     nowhere: Nowhere,
     /// What runs where the configuration has something else by now: nothing is exchanged during a pause, nor when it could not be stopped.
     runs_as_before: Option<Program>,
+    /// What the file had before its last change of the script or the parts, with the `kill_timeout` of that time.
+    former: Option<(Program, Option<Duration>)>,
     /// The file has made a witness of this node, or a node of a witness, and that has had to wait.
     is_to_follow_file: bool,
 }
@@ -170,6 +172,7 @@ impl Supervisor {
             missed: Missed::default(),
             nowhere: Nowhere::default(),
             runs_as_before: None,
+            former: None,
             is_to_follow_file: false,
         }
     }

@@ -18,6 +18,7 @@ mod ipc;
 mod leftover;
 mod manual;
 mod net;
+mod note;
 pub mod os;
 mod outbox;
 pub mod parts;

@@ -8,6 +8,7 @@ use super::{Daemon, MAX_NAMES, Pass, PeerProtocol};
 use crate::config::{Config, Resource};
 use crate::daemon::resources::Resources;
 use crate::pause::PauseRecord;
+use crate::succession::Earlier;
 use crate::supervisor::{Context, Supervisor};
 
 /// What a new configuration changes.
@@ -92,13 +93,11 @@ impl Daemon {
                 }
                 None => {
                     changes.added.push(name);
-                    let found = self.pauses.remove(&settings.name);
-                    let waiting = self.waiting_primaries.remove(&settings.name);
-                    let left = self.leftovers.remove(&settings.name);
+                    let earlier = self.earlier.remove(&settings.name).unwrap_or_default();
                     let legacy = self.peers == PeerProtocol::Legacy;
                     let mut supervisor = Supervisor::new(&mut cx, settings, &self.config.node, legacy);
                     supervisor.set_room(&self.room);
-                    supervisor.take_up(&mut cx, found, waiting, left);
+                    supervisor.take_up(&mut cx, earlier);
                     supervisor
                 }
             };
@@ -127,13 +126,19 @@ impl Daemon {
 
     /// What was paused and runs on, or was left by a killed worker, and has left the configuration while there was no daemon, is ended.
     pub(super) fn end_forgotten(&mut self, pass: &mut Pass<'_>) {
-        let runs = |record: &PauseRecord| record.kept && record.pause.paused.is_some();
-        let (forgotten, others) = core::mem::take(&mut self.pauses).into_iter().partition(|(_, record)| runs(record));
-        self.pauses = others;
-        let mut forgotten: BTreeMap<String, PauseRecord> = forgotten;
-        for (resource, runs) in core::mem::take(&mut self.leftovers) {
-            let record = forgotten.entry(resource.clone()).or_insert_with(|| PauseRecord::none(resource));
-            record.runs.get_or_insert(runs);
+        // What a daemon has looked after until a moment ago may be made of the same, under its new name.
+        let runs_on = self.resources.iter().any(Supervisor::has_run_on);
+        let mut forgotten = Vec::new();
+        for (resource, Earlier { pause, left, .. }) in core::mem::take(&mut self.earlier) {
+            let left = left.filter(|_| !runs_on);
+            match pause {
+                Some(record) if record.kept && record.pause.paused.is_some() => {
+                    forgotten.push(PauseRecord { runs: record.runs.or(left), ..record });
+                }
+                _ if left.is_some() => forgotten.push(PauseRecord { runs: left, ..PauseRecord::none(resource) }),
+                // A reload may bring it back. Nothing else holds until then.
+                pause => _ = self.earlier.insert(resource, Earlier { pause, ..Earlier::default() }),
+            }
         }
         let all = self.resources.iter().map(Supervisor::settings);
         // Nothing is known of its settings but what runs. It takes no part in anything but its end, which may take as long as any.
@@ -141,8 +146,8 @@ impl Daemon {
         let Some(like) = longest.filter(|_| !forgotten.is_empty()) else { return };
         let mut list = self.resources.take();
         let mut cx = Context { now: pass.now, common: &mut self.common, out: pass.out };
-        for record in forgotten.into_values() {
-            let settings = Resource { name: record.resource.clone(), ..like.clone() };
+        for record in forgotten {
+            let settings = Resource { name: record.resource.clone(), kill_timeout: None, ..like.clone() };
             let mut supervisor =
                 Supervisor::new(&mut cx, settings, &self.config.node, self.peers == PeerProtocol::Legacy);
             supervisor.end_forgotten(&mut cx, record);

@@ -143,6 +143,9 @@ pub enum RoleReason {
     /// The resource is paused, and this was the role when the daemon ended.
     #[error("it was paused, and had this role before")]
     Paused,
+    /// This was the role when the daemon before has left.
+    #[error("it had this role before hastmon was started again")]
+    Kept,
     /// The resource has run on while there was no daemon.
     #[error("it has run on while hastmon was started again")]
     RunsOn,

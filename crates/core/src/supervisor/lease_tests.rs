@@ -7,7 +7,7 @@ use crate::daemon::{Daemon, PeerProtocol};
 use crate::event::GiveUp;
 use crate::lease::Grant;
 use crate::lease::{Ask, GivenBack, Kind, Release, Terms};
-use crate::succession::Found;
+use crate::succession::{Found, Waiting};
 use crate::testing::lease::lease_config;
 use crate::testing::{DaemonBench, RESOURCE, ms, s};
 use crate::time::Duration;
@@ -360,6 +360,58 @@ fn what_another_script_has_left_is_stopped_by_that_one_before_anything_else() {
         bench.worker_ends();
         assert_eq!(workers(&mut bench), [(role, "/new".into())]);
     }
+}
+
+#[test]
+fn a_script_of_before_is_called_with_kill_only_if_its_own_file_has_said_that_it_knows_that() {
+    let config = |lines: &str| lease_config(&["b", "c"], "", &alloc::format!("role_on_start secondary {lines}"));
+    let knows_kill = |bench: &DaemonBench| bench.started().last().unwrap().1.resource.kill_timeout.is_some();
+    let mut bench = DaemonBench::without_record(config("exec /new"));
+    for name in [RESOURCE, "removed"] {
+        let found = Found { left: [(name.to_string(), "/old".into())].into(), ..Found::default() };
+        (bench.daemon, bench.actions) =
+            Daemon::with_found(bench.now, config("exec /new kill_timeout 1"), PeerProtocol::Lease, 1, found);
+        let old = bench.started().into_iter().find(|(_, of)| of.resource.exec == "/old".into()).unwrap();
+        assert_eq!(old.1.resource.kill_timeout, None, "{name}");
+    }
+    for (before, after, knows) in [("kill_timeout 1", "", true), ("", "kill_timeout 1", false)] {
+        let mut bench = DaemonBench::without_record(config(&alloc::format!("exec /old {before}")));
+        bench.reports(State::Run, None);
+        bench.reload(config(&alloc::format!("exec /new {after}")));
+        bench.worker_exits(WorkerExit::Signal(9));
+        bench.wait(s(2));
+        assert_eq!(knows_kill(&bench), knows);
+    }
+}
+
+#[test]
+fn what_has_left_the_file_is_not_stopped_beside_what_has_run_on_and_may_be_the_same() {
+    let config = lease_config(&["b", "c"], "", "exec /r");
+    let mut bench = DaemonBench::without_record(config.clone());
+    let waiting = Waiting {
+        until: bench.now + s(3),
+        is_forced: false,
+        budget: s(1),
+        program: "/r".into(),
+        counts: Default::default(),
+    };
+    let (left, waiting) = ([("renamed".to_string(), "/r".into())].into(), [(RESOURCE.to_string(), waiting)].into());
+    (bench.daemon, bench.actions) =
+        Daemon::with_found(bench.now, config, PeerProtocol::Lease, 1, Found { left, waiting, ..Found::default() });
+    assert_eq!(workers(&mut bench), [(Role::Primary, "/r".into())]);
+}
+
+#[test]
+fn a_standby_takes_the_new_script_as_soon_as_the_old_one_has_stopped_what_it_could_not() {
+    let mut bench = finds("/old", "secondary");
+    bench.reports(State::Failed, None);
+    bench.worker_ends();
+    bench.wait(s(2));
+    bench.take();
+    bench.reports(State::Stopped, None);
+    assert!(matches!(bench.orders()[..], [Order::Leave { .. }]));
+    bench.worker_ends();
+    assert_eq!(workers(&mut bench), [(Role::Secondary, "/new".into())]);
 }
 
 #[test]

@@ -68,9 +68,20 @@ impl Supervisor {
         }
     }
 
+    /// The settings for a program that need not be that of the file. A script is called with `kill` only if its own file has said that it knows that: any
+    /// other one answers that all is well, and stops nothing.
+    fn settings_for(&self, exec: Program) -> Box<Resource> {
+        let kill_timeout = match &self.former {
+            _ if exec == self.settings.exec => self.settings.kill_timeout,
+            Some((former, kill_timeout)) if *former == exec => *kill_timeout,
+            _ => self.settings.kill_timeout.filter(|_| exec.scripts().next().is_none()),
+        };
+        Box::new(Resource { exec, kill_timeout, ..self.settings.clone() })
+    }
+
     /// Among originals a worker needs to know whether there are friends, not who they are: its assignment has to fit into one packet.
     pub(super) fn settings_for_worker(&self) -> Box<Resource> {
-        let mut settings = Box::new(Resource { exec: self.program().clone(), ..self.settings.clone() });
+        let mut settings = self.settings_for(self.program().clone());
         if self.is_legacy() {
             settings.friends.truncate(1);
         }
@@ -144,7 +155,9 @@ impl Supervisor {
         self.latest = Latest::new(cx.now, exec.clone(), false);
         self.told_before = self.told;
         let id = WorkerId(cx.new_id());
-        let resource = Box::new(Resource { exec, ..*self.settings_for_worker() });
+        let mut resource = self.settings_for(exec);
+        // It calls nobody, and its assignment has to fit into one packet.
+        resource.friends.truncate(1);
         let assignment = Assignment {
             node: self.peers.me().to_string(),
             resource,

@@ -91,6 +91,7 @@ impl Supervisor {
         self.mind_fence(cx);
         self.record_pause(cx);
         self.give_back_kept(cx);
+        self.finish_exchange(cx);
         self.ends.not_started = None;
         self.on_word(cx);
     }

@@ -12,22 +12,20 @@ use crate::fence::is_pair;
 use crate::lease::voter::Voter;
 use crate::lease::{FOR_EVER, Voters};
 use crate::pause::{Flag, PauseRecord, TOO_LONG};
-use crate::succession::Waiting;
+use crate::succession::{Earlier, Waiting};
 use crate::types::{Role, State};
 use crate::worker::order::Order;
 
 impl Supervisor {
-    /// Takes up what was known of a pause before the start: as long as it lasts, with the role of that time; and what runs, with the primary that
-    /// waits, or `left` without one.
-    pub(crate) fn take_up(
-        &mut self,
-        cx: &mut Context<'_>,
-        found: Option<PauseRecord>,
-        waiting: Option<Waiting>,
-        mut left: Option<Program>,
-    ) {
-        let (found, waiting) = if self.is_legacy() { (None, None) } else { (found, waiting) };
-        let mut role = (self.settings.role_on_start, RoleReason::Start);
+    /// Takes up what was known before the start: a pause, as long as it lasts, with the role of that time; and what runs, with the primary that waits, or
+    /// without one.
+    pub(crate) fn take_up(&mut self, cx: &mut Context<'_>, earlier: Earlier) {
+        let Earlier { pause: found, waiting, mut left, role } =
+            if self.is_legacy() { Earlier::default() } else { earlier };
+        let in_file = self.settings.role_on_start;
+        let mut role = role
+            .and_then(|kept| kept.beside(in_file))
+            .map_or((in_file, RoleReason::Start), |kept| (kept, RoleReason::Kept));
         if let Some(PauseRecord { pause, role: before, kept, runs, .. }) = found {
             self.peers.set_pause(cx.now, &self.settings, Flag::new(cx.now, pause));
             if self.is_paused() {
@@ -60,6 +58,11 @@ impl Supervisor {
         self.event(cx, Event::LeftOver { runs: left.to_string() });
         self.ends.left_running = Some(left);
         self.start_worker(cx);
+    }
+
+    /// Whether it has run here while the daemon was replaced.
+    pub(crate) const fn has_run_on(&self) -> bool {
+        self.lease_until.is_some() || matches!(self.since, Some((_, RoleReason::RunsOn)))
     }
 
     /// The resource runs here already, and its worker makes way for the next one.
@@ -181,6 +184,9 @@ impl Supervisor {
         let restart = runs.as_ref().is_some_and(|runs| *runs != settings.exec);
         let is_witness = |settings: &Resource| settings.role_on_start == Role::Watchdog;
         self.is_to_follow_file ^= is_witness(&self.settings) != is_witness(&settings) && !self.is_legacy();
+        if settings.exec != self.settings.exec && self.runs_as_before.is_none() {
+            self.former = Some((self.settings.exec.clone(), self.settings.kill_timeout));
+        }
         self.settings = settings;
         self.runs_as_before = None;
         if restart && self.is_paused() {
@@ -244,6 +250,14 @@ impl Supervisor {
             self.runs_as_before = Some(self.latest.exec.clone());
         } else if state == Some(State::Stopped) && self.could_not_exchange() {
             self.runs_as_before = None;
+        }
+    }
+
+    /// What could not be stopped for a new script has stopped by now.
+    pub(super) fn finish_exchange(&mut self, cx: &mut Context<'_>) {
+        let is_stopped = self.report.as_ref().is_some_and(|report| report.state == State::Stopped);
+        if self.could_not_exchange() && self.role == Role::Secondary && is_stopped {
+            self.exchange_program(cx);
         }
     }
 

@@ -27,6 +27,7 @@ use hastmon_core::config::{Config, Resource};
 use hastmon_core::daemon::{Action, Checked, Daemon, Input, PeerProtocol};
 use hastmon_core::event::Event;
 use hastmon_core::hooks::Exit;
+use hastmon_core::roles::Roles;
 use hastmon_core::succession::Found;
 use hastmon_core::supervisor::Supervisor;
 use hastmon_core::time::Instant;
@@ -149,7 +150,8 @@ impl Shell {
         let mut found = core::mem::take(&mut self.found);
         if peers == PeerProtocol::Lease {
             found.waiting = self.workers.find_waiting(&config).await;
-            found.left = self.workers.find_leftovers();
+            found.left = self.workers.find_leftovers(&config);
+            found.roles = self.files.inherit_roles();
         }
         self.workers.tell_of_left_over(&config, &found);
         let (mut daemon, actions) = Daemon::with_found(clock::now(), config, peers, seed(), found);
@@ -385,7 +387,11 @@ impl Shell {
                 }
                 Action::RecordNames(text) => self.votes.write(0, String::new(), What::Names(text)),
                 Action::Event(resource, event) => self.tell(daemon, resource.as_deref(), event),
-                Action::Exit | Action::Leave => return true,
+                Action::Exit => return true,
+                Action::Leave => {
+                    self.files.leave_roles(&Roles::of(daemon.resources()));
+                    return true;
+                }
             }
         }
         self.checks.send();

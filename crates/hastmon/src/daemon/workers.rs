@@ -154,8 +154,8 @@ impl Workers {
     }
 
     /// What may run, and has no worker.
-    pub(super) fn find_leftovers(&self) -> BTreeMap<String, Program> {
-        leftover::find(locks_beside(&self.pidfile, leftover::lock_of))
+    pub(super) fn find_leftovers(&self, config: &Config) -> BTreeMap<String, Program> {
+        leftover::find(locks_beside(&self.pidfile, leftover::lock_of), |name| config.resource(name).is_some())
     }
 
     /// Says what the daemon before this one may have left running where nobody will look. A worker that ends in order removes its lock;

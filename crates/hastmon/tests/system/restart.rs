@@ -282,3 +282,15 @@ fn what_is_left_when_daemon_worker_and_record_are_gone_is_killed_and_not_stopped
     lab.wait_call("a", "down res", 1);
     assert_eq!((lab.count("a", "kill res"), lab.count("a", "stop res")), (1, 0));
 }
+
+#[test]
+fn a_standby_has_its_role_after_a_restart_and_that_of_the_file_after_a_stop() {
+    let lab = running();
+    assert_eq!(lab.ctl("b", &["leave"]).code, 0);
+    lab.ended("b");
+    lab.start("b");
+    lab.wait_status("b", "secondary", "stopped");
+    lab.stop("b");
+    lab.start("b");
+    assert_eq!(lab.res("b").role, "init");
+}
