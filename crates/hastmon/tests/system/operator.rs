@@ -471,7 +471,7 @@ fn an_upgrade_is_refused_while_the_file_has_changes_that_a_restart_would_interru
     let script = lab.script("a").display().to_string();
     for (old, new, why) in [
         ("all of them have", "nobody has reloaded", "runs with another secret"),
-        (&lab.address("b"), &format!("tcp4://{}:1", lab.ip("b")), "would not reach b"),
+        (&format!("remote {}", lab.address("b")), &format!("remote {}:1", lab.address("b")), "would not reach b"),
         (&script, "/bin/true", "has another script"),
         ("resource res {", "resource renamed {", "is not in the file any more"),
     ] {

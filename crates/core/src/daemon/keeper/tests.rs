@@ -282,6 +282,20 @@ fn a_trunk_that_is_lost_wakes_the_worker_at_its_next_heartbeat() {
 }
 
 #[test]
+fn among_few_resources_a_trunk_is_given_up_after_the_timeout() {
+    let mut bench = rest(
+        DaemonBench::with_lease("", "timeout 2"),
+        Role::Secondary,
+        &Duties { status: None, ..duties(Role::Secondary) },
+    );
+    let is_closed = |bench: &DaemonBench| bench.actions.iter().any(|action| matches!(action, Action::CloseTrunk(_)));
+    bench.wait(ms(2_900));
+    assert!(!is_closed(&bench));
+    bench.wait(ms(200));
+    assert!(is_closed(&bench));
+}
+
+#[test]
 fn who_is_woken_hears_until_when_its_lease_has_been_renewed() {
     let mut bench = resting(Role::Primary);
     beat(&mut bench, 0);

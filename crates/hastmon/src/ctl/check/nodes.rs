@@ -42,7 +42,7 @@ pub(super) fn progress(listed: &[String], detail: &Detail) -> String {
     if !gone.is_empty() {
         text += &format!(". Not in it any more, and still there: {}; stop hastmon there", gone.join(" "));
     }
-    if !silent.is_empty() && detail.in_reach == Some(detail.voters) {
+    if !silent.is_empty() && detail.in_reach == u32::try_from(listed.len()).ok() {
         text += &format!(
             ". Answers, and does not call this node: {}; if that lasts, look at the firewall of this host",
             silent.join(" ")
