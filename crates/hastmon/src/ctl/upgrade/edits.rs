@@ -33,9 +33,9 @@ pub(super) fn why_interrupts(
             )));
         }
         let mut lost = answers.iter().filter(|(node, _)| is_edited && is_connected(entries, &resource.name, node));
-        if let Some((node, why)) = lost.find_map(|(node, said)| Some((node, said.as_ref().err()?))) {
+        if let Some((node, _)) = lost.find(|(_, said)| said.is_err()) {
             return Ok(Some(format!(
-                "the file has changes that are not in force, and with them the next daemon would not reach {node}: {why}.\n\
+                "the file has changes that are not in force, and with them the next daemon would not reach {node}.\n\
                  First put the same file on all nodes, and type on each: hastmonctl reload"
             )));
         }
