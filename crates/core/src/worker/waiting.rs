@@ -18,6 +18,8 @@ pub(super) struct Waits {
     /// The next worker is there.
     next: Option<Succession>,
     told: Option<Waiting>,
+    /// It has heard of a pause that its daemon has not.
+    knows_more: bool,
 }
 
 impl Worker {
@@ -29,7 +31,7 @@ impl Worker {
         if let Some(lease) = self.lease_to_wait_with(now) {
             let span = patience(lease);
             self.base.event(Event::AwaitsDaemon { span });
-            self.waits = Some(Waits { until: now + span, next: None, told: None });
+            self.waits = Some(Waits { until: now + span, next: None, told: None, knows_more: false });
         } else {
             self.end_without_daemon(now);
         }
@@ -77,8 +79,10 @@ impl Worker {
         let Some(waits) = self.waits.as_ref().filter(|_| self.base.ending.is_none()) else { return };
         // Cut short, it would have to begin again.
         let is_busy = [Hook::Start, Hook::Stop].into_iter().any(|hook| self.base.is_calling(hook));
-        let is_kept =
-            self.members.as_deref().is_some_and(|members| members.is_kept() || members.kept_until(now).is_some());
+        let is_kept = self
+            .members
+            .as_deref()
+            .is_some_and(|members| members.is_kept() || (waits.knows_more && members.kept_until(now).is_some()));
         match waits.next {
             Some(Succession::GoesOn) if !is_busy => {
                 self.base.leaves_running = true;
@@ -130,6 +134,7 @@ impl Worker {
             _ => None,
         });
         if let Some(pause) = heard.next_back().filter(|_| self.waits.is_some()) {
+            self.waits.iter_mut().for_each(|waits| waits.knows_more = true);
             self.on_pause(now, pause);
         }
     }
