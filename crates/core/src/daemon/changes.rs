@@ -4,9 +4,10 @@ use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use super::{Daemon, MAX_NAMES, Pass, PeerProtocol};
+use super::{Action, Daemon, MAX_NAMES, Pass, PeerProtocol};
 use crate::config::{Config, Resource};
 use crate::daemon::resources::Resources;
+use crate::event::Event;
 use crate::pause::PauseRecord;
 use crate::succession::Earlier;
 use crate::supervisor::{Context, Supervisor};
@@ -130,6 +131,9 @@ impl Daemon {
         let runs_on = self.resources.iter().any(Supervisor::has_run_on);
         let mut forgotten = Vec::new();
         for (resource, Earlier { pause, left, .. }) in core::mem::take(&mut self.earlier) {
+            if runs_on && left.is_some() {
+                pass.out.push(Action::Event(Some(resource.clone()), Event::MayStillRun));
+            }
             let left = left.filter(|_| !runs_on);
             match pause {
                 Some(record) if record.kept && record.pause.paused.is_some() => {
