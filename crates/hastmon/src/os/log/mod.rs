@@ -128,7 +128,8 @@ pub fn flush() {
     }
 }
 
-/// A panic is an error of hastmon; in the background stderr is gone, so the log is the only place to tell it.
+/// A panic is an error of hastmon; in the background stderr is gone, so the log is the only place to tell it. It ends the process
+/// at once, in whatever thread it is: a worker or a daemon that cannot trust itself is replaced.
 fn log_panics() {
     std::panic::set_hook(Box::new(|panic| {
         let place = panic.location().map_or_else(String::new, |place| format!(" at {place}"));
@@ -137,6 +138,9 @@ fn log_panics() {
             payload.downcast_ref::<&str>().copied().or_else(|| payload.downcast_ref::<String>().map(String::as_str));
         log::error!("This is a fault of hastmon, please report it: panic{place}: {}", text.unwrap_or("no text"));
         flush();
+        if !cfg!(test) {
+            std::process::abort();
+        }
     }));
 }
 
