@@ -99,8 +99,9 @@ fn daemon_worker_and_service_killed_at_once_are_a_dead_host() {
 fn the_votes_of_a_dead_host_bind_for_their_whole_time() {
     let lab = plan(&["a", "b", "w"]).set("lease", "3").set("stop_timeout", "3").loopback();
     lab.run_standard();
-    lab.power_off("a");
+    // Before: to find all of its processes takes a while on a busy machine, and it is dead after the first ones.
     let dead = now_ns();
+    lab.power_off("a");
     let up = lab.wait_after(dead, "b", "up res");
     // Renewed at most a heartbeat before the end; both times are cut off to 10 ms.
     let waited = seconds(up - dead);
