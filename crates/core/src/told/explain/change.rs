@@ -1,0 +1,216 @@
+//! What it would take for a resource to run elsewhere, as each role sees that.
+
+use alloc::format;
+use alloc::string::{String, ToString};
+use alloc::vec::Vec;
+
+use super::{Subject, capital};
+use crate::event::StaysSecondary;
+use crate::supervisor::Wish;
+use crate::timing;
+use crate::told::reserve;
+use crate::types::State;
+use crate::wire::detail::Protection;
+
+impl Subject<'_> {
+    /// What to do when too few nodes are in reach.
+    fn without_majority(&self) -> String {
+        let (name, me) = (self.name(), self.me());
+        let is_alone = reserve::reserve(self.now, self.supervisor).is_some_and(|r| r.is_alone(self.detail.voters));
+        let first =
+            if is_alone { "Look at the network of this host first: it reaches none of the others. " } else { "" };
+        format!(
+            "{first}Bring a node back: start hastmon there, or mend the network. Only if the others are off for certain, type on {me}: \
+             hastmonctl role --force primary {name}. If one of them runs it after all, it runs twice, and its data may be lost."
+        )
+    }
+
+    /// Of two nodes the other one, whose vote counts though it is away.
+    fn stands_for(&self) -> Option<&str> {
+        self.supervisor.lease_report()?.stands_for.as_deref()
+    }
+
+    pub(super) fn change_init(&self) -> Vec<String> {
+        let (name, me) = (self.name(), self.me());
+        Vec::from([
+            format!(
+                "A role given by an operator: hastmonctl role secondary {name} lets {me} take over, hastmonctl role primary {name} runs it there when a majority votes for that."
+            ),
+            format!("{me} votes nevertheless, as long as its daemon runs."),
+        ])
+    }
+
+    pub(super) fn change_primary(&self) -> Vec<String> {
+        let (me, settings) = (self.me(), self.supervisor.settings());
+        let mut change = Vec::new();
+        if self.detail.is_kept {
+            change.push(format!(
+                "It runs on, renewed or not, while {} nodes keep their votes for {me}.",
+                self.detail.needed
+            ));
+        } else if let Some(off) = reserve::off(self.supervisor).filter(|_| self.state() == Some(State::Run)) {
+            change.push(format!(
+                "{off} is off, or was stopped in order: {me} runs it without the vote of {off} until that is back."
+            ));
+        } else if let Some(away) = self.stands_for().filter(|_| self.state() == Some(State::Run)) {
+            change.push(format!(
+                "{away} is not heard. It keeps its vote for {me} until {me} has been turned off, so {me} runs it without that, also when the fence script \
+                 cannot turn {away} off."
+            ));
+        } else if self.detail.protection != Protection::None && !self.detail.is_forced {
+            change.push(match (self.has_majority(), self.state()) {
+                (Some(false), Some(State::Run)) => {
+                    format!("{}: unless that changes, {me} stops it when its lease ends.", capital(&self.reach()))
+                }
+                (Some(false), _) => format!("More nodes in reach: {}. {}", self.reach(), self.without_majority()),
+                _ => format!(
+                    "{me} stops it when fewer than {} of {} nodes have renewed the lease for {:?}.",
+                    self.detail.needed, self.detail.voters, settings.lease
+                ),
+            });
+        }
+        let attempts = settings.attempts;
+        change.push(format!(
+            "After {attempts} starts in vain {me} leaves it to another node that can take it, and does not take it again for {:?}, unless \
+             an operator wants it there. On {me}: hastmonctl role primary {}.",
+            settings.complaint_interval,
+            self.name()
+        ));
+        change.extend(self.successors());
+        change
+    }
+
+    /// Nodes that answer this one, have a part in it, and do not call.
+    fn callees(&self) -> Vec<&str> {
+        let lease = self.supervisor.lease_report();
+        let words = self.supervisor.peers().words(self.now, self.supervisor.settings());
+        let calls = |node: &String| words.contains_key(node.as_str());
+        let in_reach = lease
+            .into_iter()
+            .flat_map(|lease| lease.in_force.iter().map(|(node, _)| node).filter(|node| !lease.idle.contains(node)));
+        in_reach.filter(|node| !calls(node)).map(String::as_str).collect()
+    }
+
+    /// Who takes over if this primary fails, and who does not, as they say.
+    fn successors(&self) -> Vec<String> {
+        let (name, me, settings) = (self.name(), self.me(), self.supervisor.settings());
+        let callees = self.callees();
+        if self.secondaries.is_empty() && !callees.is_empty() {
+            return Vec::from([format!(
+                "No secondary calls {me}, but {} can be reached. Either the file there does not have {me} any more, or a firewall keeps \
+                 calls from {me}. If {me} fails, one of them may take over: hastmonctl explain {name} there.",
+                callees.join(" and ")
+            )]);
+        }
+        if self.secondaries.is_empty() {
+            return Vec::from([format!("No secondary is connected to {me}: if {me} fails, nobody takes over.")]);
+        }
+        let lease = self.supervisor.lease_report();
+        let is_ready = |node: &&str| lease.and_then(|lease| lease.why_no_takeover(node)).is_none();
+        let ready: Vec<&str> = self.secondaries.iter().copied().filter(is_ready).collect();
+        let mut sentences = Vec::new();
+        if ready.is_empty() {
+            sentences.push(format!("If {me} fails now, nobody takes over."));
+        } else {
+            sentences.push(format!(
+                "If {me} loses its power, {} takes over after about {:.1} s. An operator can move it now: hastmonctl \
+                 switchover {name}.",
+                ready.join(" or "),
+                timing::takeover(settings).as_secs_f64()
+            ));
+        }
+        sentences
+    }
+
+    pub(super) fn change_secondary(&self) -> Vec<String> {
+        let (name, me, settings) = (self.name(), self.me(), self.supervisor.settings());
+        let mut change = Vec::new();
+        let limit = timing::silence_limit(settings);
+        let absent = self.absent();
+        change.push(match self.supervisor.wish(self.now) {
+            Wish::Needs(_) | Wish::Stays(_) if self.supervisor.is_legacy() => self.complaints_heard(),
+            _ if absent.is_some() => format!(
+                "{me} takes over only when {} has given back the votes that are kept for it, or is fenced.",
+                absent.unwrap_or_default()
+            ),
+            Wish::Manual => format!(
+                "auto_takeover is off: when the primary fails, an operator has to take over. On {me}: hastmonctl role primary {name}."
+            ),
+            Wish::WaitsForTurn => format!("{me} takes over when it has its turn."),
+            Wish::Stands => format!("No primary is heard: {me} takes over as soon as a majority has free votes."),
+            _ => format!("{me} takes over when it has heard no primary for {limit:?} and a majority has free votes."),
+        });
+        match self.supervisor.why_stay_secondary(self.now) {
+            Some(StaysSecondary::Connected) => {
+                let primary = self.primary.unwrap_or("A node");
+                change.push(format!(
+                    "{primary} is primary and connected to {me}: as long as it is, {me} stays secondary."
+                ));
+            }
+            Some(why) => {
+                change.push(format!("Until then it stays secondary, whatever it hears: {why}."));
+                if matches!(why, StaysSecondary::HoldsOff(_)) {
+                    change.push(format!("To start it there now, type on {me}: hastmonctl role primary {name}."));
+                }
+                if matches!(why, StaysSecondary::NotReady) {
+                    change.push(format!(
+                        "To start it there all the same, and lose what it does not have, type on {me} when no better node will be back: \
+                         hastmonctl role primary {name}."
+                    ));
+                }
+            }
+            None => {}
+        }
+        match (self.has_majority(), self.detail.standby) {
+            (Some(false), _) => {
+                change.push(format!("No takeover is possible: {}. {}", self.reach(), self.without_majority()));
+            }
+            (_, Some(after)) if after.is_zero() => {
+                change.extend(self.detail.standby_told.as_ref().map(|standby| format!("{me} {standby}.")));
+            }
+            (_, Some(after)) => change.push(format!(
+                "From the last sign of a primary that loses its power, a takeover begins after about {:.1} s: votes for it are \
+                 bound for {:.1} s. One that stops it in order gives the lease back, and {me} need not wait.",
+                after.as_secs_f64(),
+                timing::votes_free(settings).as_secs_f64()
+            )),
+            _ if self.supervisor.is_paused() => {}
+            _ => change.extend(self.detail.standby_told.as_ref().map(|standby| format!("{me} {standby}."))),
+        }
+        change
+    }
+
+    /// Among originals they decide.
+    fn complaints_heard(&self) -> String {
+        let (me, settings) = (self.me(), self.supervisor.settings());
+        let count = complaints(self.supervisor.complaints(self.now));
+        let needed = timing::complaints_needed(settings);
+        format!("{me} has heard {count} and takes over at {needed} within {:?}.", settings.complaint_interval)
+    }
+
+    pub(super) fn change_watchdog(&self) -> Vec<String> {
+        let (me, settings) = (self.me(), self.supervisor.settings());
+        let count = self.supervisor.complaints(self.now);
+        let follows = match self.supervisor.is_legacy() {
+            true => format!("a secondary that hears {} takes over", timing::complaints_needed(settings)),
+            false if !settings.auto_takeover => "auto_takeover is off, so an operator has to take over".to_string(),
+            false => "secondaries take over by themselves".to_string(),
+        };
+        let first = format!(
+            "{me} has made {} within {:?}. It makes one for each heartbeat ({:?}) in which no primary runs it \
+             and no node in reach says that it waits for its turn to start it; {follows}.",
+            complaints(count),
+            settings.complaint_interval,
+            settings.heartbeat_interval,
+        );
+        let second = match self.secondaries.as_slice() {
+            [] => format!("No secondary is connected to {me}: nobody would take over."),
+            nodes => format!("Secondaries that are connected to it: {}.", nodes.join(", ")),
+        };
+        Vec::from([first, second])
+    }
+}
+
+fn complaints(count: u32) -> String {
+    format!("{count} complaint{}", if count == 1 { "" } else { "s" })
+}

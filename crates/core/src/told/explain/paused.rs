@@ -1,0 +1,97 @@
+//! That a resource is paused, and what follows from votes that are kept for a node that is not heard.
+
+use alloc::format;
+use alloc::string::{String, ToString};
+use alloc::vec::Vec;
+
+use super::Subject;
+use crate::fence::keeps_votes;
+use crate::supervisor::standby::{Standby, standby};
+use crate::told::whereabouts::{Whereabouts, whereabouts};
+use crate::wire::detail::Detail;
+
+impl Subject<'_> {
+    pub(super) fn resume(&self) -> String {
+        format!("hastmonctl resume {} on any node", self.name())
+    }
+
+    /// That it is paused, what that means, and how it ends.
+    pub(super) fn paused(&self) -> Vec<String> {
+        if !self.supervisor.is_paused() {
+            return Vec::new();
+        }
+        let (name, pause, Detail { voters, needed, .. }) =
+            (self.name(), self.supervisor.pause_told(self.now), &self.detail);
+        let is_timed = pause.paused.as_ref().is_some_and(|paused| paused.left.is_some());
+        let end = if is_timed { "" } else { ", until it is resumed" };
+        let mut sentences = Vec::from([
+            format!("{name} is {pause}{end}."),
+            "Meanwhile no node starts it, stops it or takes it over: if what runs it fails, it stays down.".to_string(),
+        ]);
+        sentences.extend(self.detail.kept.as_ref().map(|(node, kept)| match kept >= needed {
+            true => format!(
+                "{kept} of {voters} nodes keep their votes for {node}: hastmon may be stopped there and leaves {name} running, and \
+                 no other node can start it."
+            ),
+            false => format!(
+                "Only {kept} of {voters} nodes keep their votes for {node}, and {needed} are needed: do not stop hastmon there, it \
+                 would stop {name}, and so would the end of its lease."
+            ),
+        }));
+        sentences.push(match self.absent() {
+            Some(holder) if self.fences_after_pause() => format!(
+                "{} ends it, and the fence script then TURNS {holder} OFF: if that host is well, start hastmon there first.",
+                self.resume()
+            ),
+            Some(holder) => {
+                format!("{} ends it; but no other node starts {name} then before {holder} is back.", self.resume())
+            }
+            None => format!("{} ends it.", self.resume()),
+        });
+        sentences
+    }
+
+    /// A primary that is missing is turned off when the pause is over.
+    fn fences_after_pause(&self) -> bool {
+        let settings = self.supervisor.settings();
+        self.supervisor.is_paused() && settings.fence.is_some() && settings.auto_takeover
+    }
+
+    /// The vote of this node is kept for that one, which is not heard.
+    pub(super) fn absent(&self) -> Option<String> {
+        match whereabouts(self.now, self.supervisor, &self.detail) {
+            Whereabouts::Left(holder) | Whereabouts::MayRun(holder) => {
+                let is_bound = self.detail.bound.as_ref().is_some_and(|(bound, _)| *bound == holder);
+                Some(holder).filter(|_| is_bound && self.detail.is_bound_kept)
+            }
+            _ => None,
+        }
+    }
+
+    /// What follows from that, and what to do.
+    pub(super) fn holds_back(&self, holder: &str) -> String {
+        let settings = self.supervisor.settings();
+        let standby = standby(self.now, self.supervisor);
+        if let Some(Standby::Fences(node, since)) = &standby {
+            let (name, me) = (self.name(), self.me());
+            return format!(
+                "The fence script has been turning {node} off for {} s, and {me} starts {name} as soon as that is done",
+                since.as_secs()
+            );
+        }
+        if self.fences_after_pause() {
+            return format!(
+                "No other node starts {} before the pause is over and {holder} is back or turned off",
+                self.name()
+            );
+        }
+        let takes_over = matches!(standby, Some(Standby::Takes(_)));
+        if takes_over && settings.fence.is_some() && keeps_votes(settings) {
+            let (name, me) = (self.name(), self.me());
+            return format!(
+                "{me} has {holder} turned off by the fence script first, and starts {name} as soon as that is done"
+            );
+        }
+        self.supervisor.pause_told(self.now).holds_back(self.name(), self.me(), holder)
+    }
+}

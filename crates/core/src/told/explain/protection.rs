@@ -1,0 +1,62 @@
+//! What keeps a resource from running twice, and how many nodes may fail.
+
+use alloc::format;
+use alloc::string::{String, ToString};
+use alloc::vec::Vec;
+
+use super::{Subject, capital};
+use crate::fence::is_fenced_pair;
+use crate::told::reserve::{self, Lack, Lacking};
+use crate::wire::detail::Protection;
+
+impl Subject<'_> {
+    /// How many nodes may fail, and who cannot be counted on.
+    fn reserve(&self) -> Vec<String> {
+        let Some(reserve) = reserve::reserve(self.now, self.supervisor) else { return Vec::new() };
+        let reach = capital(&self.reach());
+        let mut sentences = Vec::from([match (reserve.votes, reserve.may_fail) {
+            (None, _) => format!("{reach}: nobody can take the lease here."),
+            _ if self.detail.runs_on.is_none() => format!("{reach}."),
+            (_, 0) => format!("{reach}: no further node may fail."),
+            (_, may_fail) => format!("{reach}: {may_fail} more may fail."),
+        }]);
+        // What this node itself would do is said below.
+        let is_told = |lacking: &&Lacking| lacking.node == self.me() && lacking.what == Lack::Takeover;
+        let lacking = reserve.lacking.iter().filter(|lacking| !is_told(lacking));
+        sentences.extend(lacking.map(|lacking| format!("{} {}.", lacking.node, lacking.in_words())));
+        sentences
+    }
+
+    pub(super) fn protection(&self) -> Vec<String> {
+        let detail = &self.detail;
+        let (voters, needed) = (detail.voters, detail.needed);
+        let mut sentences = Vec::new();
+        match detail.protection {
+            Protection::None if detail.is_forced => sentences.push(format!(
+                "Nothing keeps another node from running it, too: {} was forced by an operator, and nobody was asked. The lease protects it \
+                 again as soon as {needed} of {voters} nodes vote for {0}.",
+                self.me()
+            )),
+            Protection::None => {
+                return Vec::from(["Nothing keeps two nodes from running it: the daemon was started with --legacy-peers, and \
+                                   hastmon 0.3 knows no lease."
+                    .to_string()]);
+            }
+            // Of two hosts the one that is left does without the vote of the other one.
+            _ if is_fenced_pair(self.supervisor.settings()) => sentences.push(format!(
+                "Who runs it must have both votes ({}), or have had the other host turned off by the fence script, so two nodes cannot run it at \
+                 once.",
+                self.supervisor.settings().nodes.join(", ")
+            )),
+            Protection::Lease | Protection::LeaseAndFencing => sentences.push(format!(
+                "Who runs it must hold a lease from {needed} of {voters} nodes ({}), so two nodes cannot run it at once.",
+                self.supervisor.settings().nodes.join(", ")
+            )),
+        }
+        if detail.protection == Protection::LeaseAndFencing {
+            sentences.push("A node that may still run it can be turned off by the fence script.".to_string());
+        }
+        sentences.extend(self.reserve());
+        sentences
+    }
+}

@@ -1,0 +1,202 @@
+//! Why a resource runs where it runs, or why nobody runs it, as each role sees that.
+
+use alloc::format;
+use alloc::string::{String, ToString};
+use alloc::vec::Vec;
+
+use super::Subject;
+use crate::fence::keeps_votes;
+use crate::rest::REST_BEATS;
+use crate::told::whereabouts::{Whereabouts, whereabouts};
+use crate::types::{Role, State};
+use crate::wire::detail::Protection;
+
+impl Subject<'_> {
+    /// Where it runs, as far as another node than this one is concerned.
+    fn where_else(&self) -> String {
+        let (name, me) = (self.name(), self.me());
+        let holder = match whereabouts(self.now, self.supervisor, &self.detail) {
+            Whereabouts::Runs(node) => return format!("{name} runs on {node}, which is primary, as {node} says."),
+            Whereabouts::Down(node, state) => {
+                return format!(
+                    "No primary says that it runs {name}: {node} is primary and connected to {me}, and its state there is {state}."
+                );
+            }
+            Whereabouts::Left(node) => {
+                let next = self.detail.is_bound_kept.then(|| format!(" {}.", self.holds_back(&node)));
+                return format!(
+                    "{name} may still run on {node}: it was paused there, and hastmon is off there now, so nobody can tell. Look on {node}.{}",
+                    next.unwrap_or_default()
+                );
+            }
+            Whereabouts::Unknown => {
+                return format!(
+                    "{me} does not know whether {name} runs elsewhere: no primary is connected to it, and {}.",
+                    self.reach()
+                );
+            }
+            Whereabouts::Nowhere => {
+                return format!("Nobody runs {name}, as far as {me} knows: no primary is connected to it.");
+            }
+            Whereabouts::MayRun(holder) => holder,
+        };
+        match self.detail.bound.as_ref().filter(|(bound, _)| *bound == holder) {
+            Some(_) if self.detail.is_bound_kept => format!(
+                "{holder} may run {name}, and is not heard by {me}. It had the lease last{}. {}.",
+                if keeps_votes(self.supervisor.settings()) { "" } else { ", and was paused" },
+                self.holds_back(&holder)
+            ),
+            Some((_, left)) if self.detail.is_bound_old => format!(
+                "{holder} may run {name}, and is not heard by {me} yet. Before its start {me} voted for {holder}, and waits to hear of it \
+                 for another {:.1} s.",
+                left.as_secs_f64()
+            ),
+            Some((_, left)) => format!(
+                "{holder} may run {name}, and is not heard by {me}. It had the lease last: the vote of {me} is bound to it for \
+                 another {:.1} s.",
+                left.as_secs_f64()
+            ),
+            None => format!(
+                "{holder} may run {name}, and is not heard by {me}. It had the lease a moment ago, as other nodes say."
+            ),
+        }
+    }
+
+    /// Nodes of which there is only what they said before.
+    pub(super) fn silent(&self) -> Vec<String> {
+        let rests = self.supervisor.settings().heartbeat_interval * REST_BEATS;
+        let silent = self.detail.nodes.iter().filter_map(|node| Some((&node.node, node.was?)));
+        let told = silent.map(|(node, (role, state, silent_for))| {
+            // The end of a link is not seen: what is counted began before it.
+            let since = match role {
+                Role::Primary => String::new(),
+                _ => format!(" It speaks every {rests:?} when all is well, so it was lost up to {rests:?} after that."),
+            };
+            format!(
+                "{} heard {node} last {:.1} s ago: it was {role} then, state {state}.{since}",
+                self.me(),
+                silent_for.as_secs_f64()
+            )
+        });
+        told.collect()
+    }
+
+    /// The calls that keep it from running, or from being stopped, with the lines that the script printed last.
+    pub(super) fn script(&self) -> Vec<String> {
+        let mut said = Vec::new();
+        for failure in self.supervisor.failures(self.now) {
+            let printed = match (failure.parts.is_empty(), failure.output.is_empty()) {
+                (false, _) => "",
+                (true, true) => " It printed nothing.",
+                (true, false) => " It printed:",
+            };
+            said.push(format!("{failure}.{printed}"));
+            said.extend(failure.unsaid().map(|line| format!("| {line}")));
+        }
+        said
+    }
+
+    pub(super) fn why_left_running(&self) -> Vec<String> {
+        let (name, me) = (self.name(), self.me());
+        let here = format!(
+            "{name} is not to run on {me}, but stop has failed: it MAY STILL RUN there, also beside another node. Mend the script, or stop it by \
+             hand; {me} tries again at each heartbeat."
+        );
+        Vec::from([here, self.where_else()])
+    }
+
+    pub(super) fn why_init(&self) -> Vec<String> {
+        let here = format!("{} has the role init for it: nothing is run or checked there.", self.me());
+        Vec::from([here, self.where_else()])
+    }
+
+    pub(super) fn why_elsewhere(&self) -> Vec<String> {
+        let (name, me, role) = (self.name(), self.me(), self.supervisor.role());
+        let mut why = Vec::new();
+        match (role, self.state()) {
+            (Role::Watchdog, Some(State::Run)) if self.detail.runs_on.is_none() => {
+                why.push(format!(
+                    "Some primary runs {name}, as {me}, a watchdog, has heard within the last heartbeat."
+                ));
+            }
+            _ => why.push(self.where_else()),
+        }
+        match (role, self.state()) {
+            (Role::Watchdog, _) => why.push(format!("{me} is watchdog: it watches, and never runs it.")),
+            (_, Some(State::Stopped)) => why.push(format!("{me} is secondary, and it does not run there.")),
+            (_, Some(State::Failed)) => why.push(format!(
+                "{me} is secondary, but stop has failed there: it may still run. Stop it by hand; {me} notices at its next \
+                 heartbeat."
+            )),
+            (_, Some(state)) => why.push(format!("{me} is secondary, and its state there is {state}.")),
+            (_, None) => why.push(format!("{me} is secondary.")),
+        }
+        if let Some(waits) = self.detail.waits.as_ref().filter(|_| role == Role::Secondary) {
+            why.push(match self.supervisor.is_to_be_primary() {
+                true => format!("{me} is to be primary: {waits}."),
+                false => format!("{me} wants to take over: {waits}."),
+            });
+        }
+        why
+    }
+
+    fn lease(&self) -> String {
+        let detail = &self.detail;
+        match detail.lease_left {
+            _ if detail.is_forced => "by the word of an operator (--force), without waiting for votes".to_string(),
+            _ if detail.protection == Protection::None => "without a lease".to_string(),
+            None if detail.is_kept => {
+                let kept = detail.kept.as_ref().map_or(0, |(_, kept)| *kept);
+                format!(
+                    "and holds the lease: epoch {}, {kept} of {} votes are kept for it without end",
+                    detail.epoch, detail.voters
+                )
+            }
+            Some(left) => format!(
+                "and holds the lease: epoch {}, {} of {} votes, for {:.1} s unless it is renewed",
+                detail.epoch,
+                detail.votes.unwrap_or(0),
+                detail.voters,
+                left.as_secs_f64()
+            ),
+            None => "but holds no lease".to_string(),
+        }
+    }
+
+    pub(super) fn why_primary(&self) -> Vec<String> {
+        let (name, me, lease) = (self.name(), self.me(), self.lease());
+        let settings = self.supervisor.settings();
+        let attempts = self.supervisor.report().map_or(0, |report| report.attempts);
+        let ended = self.detail.ended.map(|times| {
+            format!(
+                "{name} does not stay up: it has ended by itself {times} times of late, and is started again each time."
+            )
+        });
+        let mut why: Vec<String> = ended.into_iter().collect();
+        why.push(match self.state() {
+            Some(State::Run) => format!("{name} runs on {me}, which is primary, {lease}."),
+            Some(State::Starting) => {
+                format!("{me} is primary, {lease}. It starts {name} now: attempt {attempts} of {}.", settings.attempts)
+            }
+            Some(State::Stopping) => format!("{me} is primary, {lease}. It is stopping {name}."),
+            Some(State::Failed) => {
+                format!("{me} is primary, {lease}. stop has failed: {name} may still run there. Stop it by hand.")
+            }
+            Some(State::Stopped) => format!("{me} is primary, {lease}. {name} does not run there."),
+            Some(State::Unknown | State::Ready) | None => {
+                format!("{me} is primary, {lease}. `status` has not said whether {name} runs there.")
+            }
+        });
+        if self.state() != Some(State::Run) {
+            if let Some(waits) = &self.detail.waits {
+                why.push(format!("It is not started: {waits}."));
+            }
+            if let Some(node) = self.detail.runs_on.as_ref().filter(|node| *node != me) {
+                why.push(format!("{node} says that it runs {name}."));
+            } else if self.detail.is_unsure {
+                why.push(self.where_else());
+            }
+        }
+        why
+    }
+}
