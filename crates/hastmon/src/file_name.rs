@@ -38,6 +38,11 @@ pub(crate) fn beside(lock: &Path, what: &str) -> PathBuf {
     path.into()
 }
 
+/// The pidfile or lock to which a file belongs, if [`beside`] has made its name.
+pub(crate) fn owner_of(path: &Path) -> Option<PathBuf> {
+    Some(path.with_file_name(path.file_name()?.to_str()?.rsplit_once('~')?.0))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

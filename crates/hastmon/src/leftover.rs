@@ -15,11 +15,6 @@ fn path_beside(lock: &Path) -> PathBuf {
     beside(lock, "runs")
 }
 
-/// The lock, if this is a note.
-pub(crate) fn lock_of(path: &Path) -> Option<PathBuf> {
-    Some(path.with_file_name(path.file_name()?.to_str()?.strip_suffix("~runs")?))
-}
-
 /// To be called while the lock is held.
 pub(crate) fn write(lock: &Path, resource: &Resource) -> io::Result<()> {
     let text =
@@ -70,7 +65,7 @@ mod tests {
         let text = Leftover::text("web", &Program::Script(script.into())).unwrap();
         fs::write(path_beside(&lock), text).unwrap();
         fs::set_permissions(path_beside(&lock), fs::Permissions::from_mode(0o600)).unwrap();
-        assert_eq!(lock_of(&path_beside(&lock)), Some(lock.clone()));
+        assert_eq!(crate::file_name::owner_of(&path_beside(&lock)), Some(lock.clone()));
         lock
     }
 

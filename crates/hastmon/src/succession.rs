@@ -16,7 +16,7 @@ use rustix::fs::OFlags;
 
 use crate::file_name::beside;
 use crate::os::clock;
-use crate::os::file::open_own;
+use crate::os::file::open_trusted;
 use crate::os::pidfile::Pidfile;
 
 mod counted;
@@ -66,7 +66,7 @@ impl Meeting {
     /// # Errors
     /// The system refuses: nobody would find this worker.
     pub(crate) fn open(lock: &Path, waiting: &Waiting) -> io::Result<Self> {
-        let file = open_own(&path_beside(lock), OFlags::RDWR | OFlags::CREATE | OFlags::TRUNC)?;
+        let file = open_trusted(&path_beside(lock), OFlags::RDWR | OFlags::CREATE | OFlags::TRUNC)?;
         file.write_all_at(waiting.program.as_bytes(), PROGRAM_AT)?;
         write_line(&file, ANSWER_AT, "")?;
         let meeting = Self { file, lock: lock.to_path_buf(), heard: Cell::default(), counts: RefCell::default() };
@@ -115,14 +115,14 @@ pub(crate) fn answer(lock: &Path, next: Succession, number: u64) {
         Succession::IsStopped => "stop it",
     };
     // It may have ended in this moment; if not, it is told again.
-    let _ = open_own(&path_beside(lock), OFlags::WRONLY)
+    let _ = open_trusted(&path_beside(lock), OFlags::WRONLY)
         .map_err(io::Error::from)
         .and_then(|file| write_line(&file, ANSWER_AT, &format!("{number} {word}")));
 }
 
 /// What the worker that holds this lock waits with; `None`: it does not wait.
 pub(crate) fn read(lock: &Path) -> Option<Waiting> {
-    let file = open_own(&path_beside(lock), OFlags::RDONLY).ok()?;
+    let file = open_trusted(&path_beside(lock), OFlags::RDONLY).ok()?;
     let mut bytes = vec![0; usize::try_from(file.metadata().ok()?.len()).ok()?.min(MOST_BYTES)];
     file.read_exact_at(&mut bytes, 0).ok()?;
     let (head, program) = bytes.split_at_checked(usize::try_from(PROGRAM_AT).ok()?)?;
@@ -144,7 +144,7 @@ pub(crate) fn read(lock: &Path) -> Option<Waiting> {
 pub(crate) fn bequeath(lock: &Path, Bequest { grant: Grant { epoch, until, terms }, voters }: Bequest) {
     let (until, lease, stop) = (until.as_nanos(), terms.lease.as_nanos(), terms.stop.as_nanos());
     let line = format!("{LEAVES} {epoch} {until} {lease} {stop} {voters}\n");
-    let file = open_own(&beside(lock, "lease"), OFlags::WRONLY | OFlags::CREATE | OFlags::TRUNC);
+    let file = open_trusted(&beside(lock, "lease"), OFlags::WRONLY | OFlags::CREATE | OFlags::TRUNC);
     if let Err(error) = file.map_err(io::Error::from).and_then(|file| file.write_all_at(line.as_bytes(), 0)) {
         log::warn!("cannot leave the lease beside {}: {error}; the next worker asks for a new one", lock.display());
     }
@@ -153,7 +153,7 @@ pub(crate) fn bequeath(lock: &Path, Bequest { grant: Grant { epoch, until, terms
 /// The lease that the worker before has left; nobody else gets it. To be called while the lock is held.
 pub(crate) fn inherit(lock: &Path) -> Option<Bequest> {
     let path = beside(lock, "lease");
-    let file = open_own(&path, OFlags::RDONLY).ok()?;
+    let file = open_trusted(&path, OFlags::RDONLY).ok()?;
     fs::remove_file(&path).ok()?;
     let text = io::read_to_string(file.take(BEQUEST_BYTES)).ok()?;
     let words = text.strip_prefix(LEAVES)?.strip_prefix(' ')?.strip_suffix('\n')?.split(' ');
@@ -229,6 +229,16 @@ mod tests {
         let text = "hastmon waits 1 7 1\n";
         fs::write(path_beside(&lock), text).unwrap();
         assert_eq!(read(&lock), None, "cut short");
+    }
+
+    #[test]
+    fn a_lease_that_others_could_have_written_is_not_believed() {
+        use std::os::unix::fs::PermissionsExt as _;
+        let directory = tempfile::tempdir().unwrap();
+        let lock = directory.path().join("pid.web");
+        let _meeting = Meeting::open(&lock, &waiting(7)).unwrap();
+        fs::set_permissions(path_beside(&lock), fs::Permissions::from_mode(0o666)).unwrap();
+        assert_eq!(read(&lock), None);
     }
 
     /// Primaries of this version meet workers of later ones, and the other way round.

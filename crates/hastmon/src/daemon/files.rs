@@ -1,4 +1,4 @@
-//! The files by which others find this daemon and its workers: the pidfile, the control socket, the locks, the roles. Looks from time to time whether they are
+//! The files by which others find this daemon and its workers: the pidfile, the control socket, the locks. Looks from time to time whether they are
 //! there, and makes them again when somebody has emptied /run, or mounted something over it. Decides nothing else.
 
 use std::cell::RefCell;
@@ -6,21 +6,15 @@ use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::Duration;
 
-use hastmon_core::roles::Roles;
 use hastmon_core::time::Instant;
 
 use super::callers::Callers;
 use super::workers::Workers;
-use crate::file_name::beside;
-use crate::note;
 use crate::os::clock;
 use crate::os::pidfile::Pidfile;
 
 /// Who looks for hastmon in vain does so for no longer than this, and a thousand resources cost a millisecond each time.
 const LOOK_EVERY: Duration = Duration::from_secs(30);
-
-/// A daemon that starts later than this after one has left is no restart: the unit gives one 90 s to start.
-const LONGEST_RESTART: Duration = Duration::from_secs(90);
 
 /// When they are looked at, and what was told of them.
 pub(super) struct Files {
@@ -35,22 +29,8 @@ impl Files {
         Self { pidfile, due: clock::now() + LOOK_EVERY, told: None }
     }
 
-    fn roles(&self) -> PathBuf {
-        beside(self.pidfile.borrow().path(), "roles")
-    }
-
-    /// For the daemon that follows at once.
-    pub(super) fn leave_roles(&self, roles: &Roles) {
-        if let Some(Err(error)) = roles.to_text().map(|text| note::write(&self.roles(), &text)) {
-            log::warn!("cannot write {}: {error}; the next daemon takes the roles of the file", self.roles().display());
-        }
-    }
-
-    /// Those that the daemon before has just left.
-    pub(super) fn inherit_roles(&self) -> Roles {
-        let left = note::read(&self.roles()).filter(|(_, age)| *age < LONGEST_RESTART);
-        note::remove(&self.roles());
-        left.and_then(|(text, _)| Roles::from_text(&text)).unwrap_or_default()
+    pub(super) fn pidfile(&self) -> PathBuf {
+        self.pidfile.borrow().path().to_owned()
     }
 
     /// Makes again what is gone, if it is time to look.

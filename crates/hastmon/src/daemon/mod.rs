@@ -14,6 +14,7 @@ mod looks;
 mod metrics;
 mod notify;
 mod reload;
+mod roles;
 mod sockets;
 mod starts;
 mod trunks;
@@ -149,9 +150,8 @@ impl Shell {
         self.workers.set_feeder(self.feeder.socket());
         let mut found = core::mem::take(&mut self.found);
         if peers == PeerProtocol::Lease {
-            found.waiting = self.workers.find_waiting(&config).await;
-            found.left = self.workers.find_leftovers(&config);
-            found.roles = self.files.inherit_roles();
+            self.workers.find(&config, &mut found).await;
+            found.roles = roles::inherit(&self.files.pidfile());
         }
         self.workers.tell_of_left_over(&config, &found);
         let (mut daemon, actions) = Daemon::with_found(clock::now(), config, peers, seed(), found);
@@ -389,7 +389,7 @@ impl Shell {
                 Action::Event(resource, event) => self.tell(daemon, resource.as_deref(), event),
                 Action::Exit => return true,
                 Action::Leave => {
-                    self.files.leave_roles(&Roles::of(daemon.resources()));
+                    roles::leave(&self.files.pidfile(), &Roles::of(daemon.resources()));
                     return true;
                 }
             }

@@ -1,6 +1,6 @@
 //! The workers: started, spoken to, heard to their end. A task for each reads what the worker says; another one sends it what waits.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ffi::OsString;
 use std::io;
 use std::net::IpAddr;
@@ -8,7 +8,7 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
-use hastmon_core::config::{Address, Config, Program, Resource};
+use hastmon_core::config::{Address, Config, Resource};
 use hastmon_core::daemon::{Input, WorkerId};
 use hastmon_core::hooks::Exit;
 use hastmon_core::rest::Carried;
@@ -23,14 +23,14 @@ use tokio::sync::{Notify, mpsc};
 use super::News;
 use super::forks::{Fork, Forks};
 use super::starts::{START_TIME, Starts};
-use crate::file_name::file_name;
+use crate::file_name::{file_name, owner_of};
 use crate::ipc::{Channel, FromWorker, Manner, Setup, ToWorker, worker_title};
 use crate::os::lease_timer;
 use crate::os::pidfile::{Found, Pidfile};
 use crate::os::realtime::Starter;
 use crate::os::sysexits;
 use crate::outbox::{Outbox, Refused, Unsent, outbox};
-use crate::worker::{lock_of_note, remove_harmless_note};
+use crate::worker::remove_harmless_note;
 use crate::{leftover, succession};
 
 /// Orders that may wait for a worker that is stuck. When there are more, it hears no further news of polls and complaints,
@@ -135,14 +135,21 @@ impl Workers {
         }
     }
 
+    /// What the workers of the daemon before this one have left.
+    pub(super) async fn find(&self, config: &Config, found: &mut hastmon_core::succession::Found) {
+        let locks = locks_beside(&self.pidfile);
+        found.waiting = self.find_waiting(config, &locks).await;
+        found.left = leftover::find(locks.into_iter(), |name| config.resource(name).is_some());
+    }
+
     /// The primaries that the daemon before this one has left, and that wait. Those whose resource has left the file are told to stop it: it may
     /// be there by another name, and be started by that one in a moment.
-    pub(super) async fn find_waiting(&self, config: &Config) -> BTreeMap<String, Waiting> {
+    async fn find_waiting(&self, config: &Config, locks: &BTreeSet<PathBuf>) -> BTreeMap<String, Waiting> {
         let names = config.resources.iter().map(|resource| &resource.name);
         let known: BTreeMap<PathBuf, String> =
             names.map(|name| (lock_path(&self.pidfile, name), name.clone())).collect();
         let mut waiting = BTreeMap::new();
-        let locks = known.keys().cloned().chain(locks_beside(&self.pidfile, lock_of_note)).collect();
+        let locks = known.keys().chain(locks).cloned().collect();
         for (lock, found) in succession::find(locks).await {
             match known.get(&lock) {
                 Some(name) => _ = waiting.insert(name.clone(), found),
@@ -151,11 +158,6 @@ impl Workers {
             }
         }
         waiting
-    }
-
-    /// What may run, and has no worker.
-    pub(super) fn find_leftovers(&self, config: &Config) -> BTreeMap<String, Program> {
-        leftover::find(locks_beside(&self.pidfile, leftover::lock_of), |name| config.resource(name).is_some())
     }
 
     /// Says what the daemon before this one may have left running where nobody will look. A worker that ends in order removes its lock;
@@ -297,11 +299,11 @@ fn lock_path(pidfile: &Path, resource: &str) -> PathBuf {
 }
 
 /// The locks of all workers that were started for this pidfile and have left a file of some kind, whatever their resources.
-fn locks_beside(pidfile: &Path, lock_of: fn(&Path) -> Option<PathBuf>) -> impl Iterator<Item = PathBuf> {
+fn locks_beside(pidfile: &Path) -> BTreeSet<PathBuf> {
     let start = lock_path(pidfile, "").into_os_string();
     let files = pidfile.parent().and_then(|directory| std::fs::read_dir(directory).ok()).into_iter().flatten();
-    let locks = files.filter_map(move |file| lock_of(&file.ok()?.path()));
-    locks.filter(move |lock| lock.as_os_str().as_encoded_bytes().starts_with(start.as_encoded_bytes()))
+    let locks = files.filter_map(|file| owner_of(&file.ok()?.path()));
+    locks.filter(|lock| lock.as_os_str().as_encoded_bytes().starts_with(start.as_encoded_bytes())).collect()
 }
 
 /// Removes the lock that a dead worker could not remove itself. One that another worker holds stays.

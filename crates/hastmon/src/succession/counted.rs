@@ -11,7 +11,7 @@ use hastmon_core::succession::Counted;
 use rustix::fs::OFlags;
 
 use crate::file_name::beside;
-use crate::os::file::open_own;
+use crate::os::file::open_trusted;
 
 /// Behind this line may stand the rest of a longer text of before.
 const END: &str = "end";
@@ -28,7 +28,7 @@ pub(super) fn write(lock: &Path, counts: &Counted) {
         Unasked::Keeps(node) => format!("keeps {node}\n"),
     });
     let text: String = voters.chain(unasked).chain([format!("{END}\n")]).collect();
-    let file = open_own(&path(lock), OFlags::WRONLY | OFlags::CREATE).map_err(io::Error::from);
+    let file = open_trusted(&path(lock), OFlags::WRONLY | OFlags::CREATE).map_err(io::Error::from);
     if let Err(error) = file.and_then(|file| file.write_all_at(text.as_bytes(), 0)) {
         log::warn!(
             "cannot note beside {} whose votes count: {error}; the next worker goes by its file",
@@ -41,7 +41,7 @@ pub(super) fn write(lock: &Path, counts: &Counted) {
 /// Nothing, unless it is whole.
 pub(super) fn read(lock: &Path) -> Counted {
     let mut bytes = Vec::new();
-    if let Ok(file) = open_own(&path(lock), OFlags::RDONLY) {
+    if let Ok(file) = open_trusted(&path(lock), OFlags::RDONLY) {
         // What could be read has its last line, or does not count.
         let _ = file.take(MAX_TEXT_LEN as u64).read_to_end(&mut bytes);
     }

@@ -35,7 +35,7 @@ use tokio::task::LocalSet;
 use self::files::Files;
 use self::links::{Introduction, Links};
 use self::orphan::Notebook;
-pub(crate) use self::orphan::{lock_of_note, remove_harmless_note};
+pub(crate) use self::orphan::remove_harmless_note;
 use self::predecessor::wait_for_predecessor;
 use self::promises::Promises;
 use self::remains::Remains;

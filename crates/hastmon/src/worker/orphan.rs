@@ -22,7 +22,7 @@ use rustix::fs::OFlags;
 use rustix::process::{Signal, kill_process_group};
 
 use crate::file_name::beside;
-use crate::os::file::open_own;
+use crate::os::file::open_trusted;
 use crate::os::{clock, process};
 
 /// The mark of a call in its environment.
@@ -64,12 +64,6 @@ pub(crate) fn remove_harmless_note(lock: &Path) {
     }
 }
 
-/// The lock beside which this file is the note, if it is one: each worker has it.
-pub(crate) fn lock_of_note(path: &Path) -> Option<PathBuf> {
-    let lock = path.with_file_name(path.file_name()?.to_str()?.rsplit_once('~')?.0);
-    (note_path(&lock) == path).then_some(lock)
-}
-
 fn note_path(lock: &Path) -> PathBuf {
     beside(lock, "call")
 }
@@ -88,7 +82,7 @@ impl Notebook {
     /// The system refuses.
     pub(super) fn open(lock: &Path) -> io::Result<Self> {
         let path = note_path(lock);
-        let file = open_own(&path, OFlags::RDWR | OFlags::CREATE)?;
+        let file = open_trusted(&path, OFlags::RDWR | OFlags::CREATE)?;
         if !file.metadata()?.is_file() {
             return Err(io::Error::new(io::ErrorKind::InvalidInput, "it is not a file"));
         }
