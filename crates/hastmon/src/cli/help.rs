@@ -177,7 +177,8 @@ pub(super) const LEAVE_USAGE: &str = "hastmonctl leave [-d] [-c config] [-n node
 pub(super) const LEAVE_HELP: &str = "\
 Ends the daemon as for a restart: nothing is stopped, and no other node takes
 over. What runs is stopped unless hastmon is started again within the length of
-its lease. \"systemctl restart hastmon\" does this by itself.
+its lease; what is paused goes on without end. A daemon that starts within 90 s
+keeps the roles. \"systemctl restart hastmon\" does this by itself.
 
   hastmonctl leave && hastmon";
 

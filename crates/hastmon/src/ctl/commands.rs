@@ -83,7 +83,7 @@ fn run(args: &CtlArgs) -> Result<u8, ControlError> {
         CtlCommand::Status { names, json, .. } => show_resources(args, names, *json),
         CtlCommand::Explain { resource } => explain(args, resource),
         CtlCommand::Check { run, json } => {
-            let checked = crate::ctl::check::check(&Source::new(&args.common)?, args.control.as_deref(), *run)?;
+            let (_, checked) = crate::ctl::check::check(&Source::new(&args.common)?, args.control.as_deref(), *run)?;
             print(&if *json { checked.json() } else { checked.text() })?;
             Ok(if checked.has_errors() { sysexits::CONFIG } else { sysexits::OK })
         }

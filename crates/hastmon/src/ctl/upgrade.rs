@@ -81,7 +81,7 @@ fn upgraded_on(me: &str, pause: Option<&(String, Paused)>) -> Option<String> {
 /// `no_pause`: nothing is done where that takes a pause.
 pub(crate) fn upgrade(args: &CtlArgs, no_pause: bool) -> Result<u8, ControlError> {
     let source = Source::new(&args.common)?;
-    let checked = crate::ctl::check::check(&source, args.control.as_deref(), false).inspect_err(|_| {
+    let (config, checked) = crate::ctl::check::check(&source, args.control.as_deref(), false).inspect_err(|_| {
         log::error!("Nothing was done, and the daemon goes on: hastmon {VERSION} cannot use the configuration.");
     })?;
     if checked.has_errors() {
@@ -94,22 +94,19 @@ pub(crate) fn upgrade(args: &CtlArgs, no_pause: bool) -> Result<u8, ControlError
         Ok(entries) => entries,
         Err(why) => return refuse(sysexits::OSERR, &why),
     };
-    let (config, _) = source.read()?;
-    let is_edited = about(&control).and_then(|about| about.runs).is_some_and(|(_, digest)| digest != config.digest());
-    if let Some(why) = edits::why_interrupts(&config, &entries, is_edited)? {
+    let service = Service::find()?.filter(|service| service.is_active && is_at(service, &control));
+    if let Some(why) = service.as_ref().and_then(hides_installed) {
+        return refuse(sysexits::UNAVAILABLE, &why);
+    }
+    if let Some(what) = service.as_ref().map_or_else(|| by_hand::in_force(&control), in_force) {
+        return done(&format!("{what}.\n{}", next(&entries)));
+    }
+    if let Some(why) = edits::why_interrupts(&config, &entries, checked.is_edited)? {
         return refuse(sysexits::REFUSED, &why);
     }
     // The next daemon does not have the others.
     entries.retain(|entry| config.resource(&entry.resource).is_some());
-    let Some(service) = Service::find()?.filter(|service| service.is_active && is_at(service, &control)) else {
-        return by_hand::replace(&control, &entries, &options(&args.common));
-    };
-    if let Some(why) = hides_installed(&service) {
-        return refuse(sysexits::UNAVAILABLE, &why);
-    }
-    if service.runs_installed() == Some(true) {
-        return done(&format!("hastmon {VERSION} is in force here already.\n{}", next(&entries)));
-    }
+    let Some(service) = service else { return by_hand::replace(&control, &entries, &options(&args.common)) };
     let before = Seen::all(&entries);
     let code = match (service.leaves && about(&control).is_some_and(|about| about.leaves), no_pause) {
         (true, _) => restart(&control, service.log, &before, || service.restart())?,
@@ -128,6 +125,11 @@ pub(crate) fn upgrade(args: &CtlArgs, no_pause: bool) -> Result<u8, ControlError
         print(&next(&entries))?;
     }
     Ok(code)
+}
+
+/// That there is nothing to do.
+fn in_force(service: &Service) -> Option<String> {
+    (service.runs_installed() == Some(true)).then(|| format!("hastmon {VERSION} is in force here already"))
 }
 
 /// Whether the daemon that answers there is the one of the service, and no other one beside it.

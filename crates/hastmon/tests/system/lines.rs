@@ -160,7 +160,7 @@ fn a_node_is_replaced_by_two_changes_and_check_refuses_both_at_once() {
     lab.write_config(&lines(&lab, &["a", "c", "w"]));
     wait_for("check says that a reload would be refused", || {
         let check = lab.ctl("a", &["check"]);
-        check.code != 0 && check.stdout.contains("add or remove one node")
+        check.code != 0 && check.stdout.contains("one reload may add or remove one node (here b, c change). Next: ")
     });
     assert!(lab.ctl("a", &["reload"]).stderr.contains("one reload may add or remove one node"));
     let reload = |nodes: &[&str]| {

@@ -5,7 +5,7 @@ mod hardware;
 mod network;
 mod nodes;
 mod parts;
-mod reload;
+pub(crate) mod reload;
 mod services;
 
 use std::collections::BTreeMap;
@@ -66,6 +66,8 @@ pub(crate) struct Checked {
     node: String,
     /// Whether a daemon has answered.
     daemon: bool,
+    /// It runs with another file.
+    pub(crate) is_edited: bool,
     found: Findings,
     resources: Vec<(String, Consequences)>,
     /// Of each resource that the daemon knows: who has the same nodes in its file.
@@ -79,11 +81,11 @@ pub(crate) struct Checked {
     reset_after: Option<Duration>,
 }
 
-/// Checks everything. `control`: where the daemon is, if not where the configuration says; `run`: calls `status` of each script.
+/// Checks everything, and gives the configuration that it has read. `control`: where the daemon is, if not where the configuration says; `run`: calls `status` of each script.
 ///
 /// # Errors
 /// The file cannot be read, or is faulty.
-pub(crate) fn check(source: &Source, control: Option<&Path>, run: bool) -> Result<Checked, LoadError> {
+pub(crate) fn check(source: &Source, control: Option<&Path>, run: bool) -> Result<(Config, Checked), LoadError> {
     let (config, warnings) = source.read()?;
     let places = source.places()?;
     let mut checked = Checked {
@@ -98,7 +100,7 @@ pub(crate) fn check(source: &Source, control: Option<&Path>, run: bool) -> Resul
     let about = client::about(control.unwrap_or(Path::new(&config.control)));
     let statedir = about.as_ref().map_or(&config.statedir, |about| &about.statedir);
     files::look_at_statedir(Path::new(statedir), &mut checked.found);
-    let is_in_force = checked.look_whether_in_force(&config, about.and_then(|about| about.runs));
+    checked.look_whether_in_force(&config, about.and_then(|about| about.runs));
     let mut names = Names::default();
     let nodes = checked.nodes(source, &config, &mut names);
     for resource in &config.resources {
@@ -114,12 +116,12 @@ pub(crate) fn check(source: &Source, control: Option<&Path>, run: bool) -> Resul
         found.warnings.iter().for_each(|warning| checked.found.warning(format!("{}: {warning}", resource.name)));
         checked.resources.push((resource.name.clone(), found));
     }
-    checked.ask_daemon(control.unwrap_or(Path::new(&config.control)), (!is_in_force).then_some(&config));
+    checked.ask_daemon(control.unwrap_or(Path::new(&config.control)), checked.is_edited.then_some(&config));
     if let Some(device) = &config.hardware_watchdog {
         checked.reset_after = hardware::look(device, checked.hardware_watchdog.take(), &mut checked.found);
     }
     network::look_at_listen(&config, &mut names, checked.daemon, &mut checked.found);
-    Ok(checked)
+    Ok((config, checked))
 }
 
 /// What the nodes of each resource have, and whom they know.
@@ -141,8 +143,8 @@ impl Checked {
         }
     }
 
-    /// False: a daemon runs here with another configuration. `runs`: as which node one does, and the digest of what it has.
-    fn look_whether_in_force(&mut self, config: &Config, runs: Option<(String, u64)>) -> bool {
+    /// `runs`: as which node a daemon runs here, and the digest of what it has.
+    fn look_whether_in_force(&mut self, config: &Config, runs: Option<(String, u64)>) {
         let other = runs.filter(|(node, digest)| *node == config.node && *digest != config.digest());
         if let Some((node, _)) = &other {
             let path = self.file.display();
@@ -150,7 +152,7 @@ impl Checked {
                 "{path} is newer than what hastmon runs with on {node}, or another file: to put it into force, type there: hastmonctl reload"
             ));
         }
-        other.is_none()
+        self.is_edited = other.is_some();
     }
 
     fn look_at_scripts(&mut self, resource: &Resource, places: &Places) {

@@ -6,6 +6,26 @@ use hastmon_core::wire::reply::{Entry, ResourceStatus};
 
 use super::Findings;
 
+/// Why a file ends what runs here.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Ends {
+    /// It does not have the resource.
+    Removed,
+    /// It has another script or other parts. What is paused is ended with the pause.
+    Changed { is_paused: bool },
+}
+
+/// What runs elsewhere is for the node there.
+pub(crate) fn ends(config: &Config, name: &str, status: &ResourceStatus) -> Option<Ends> {
+    let detail = status.detail.as_ref().filter(|detail| detail.runs_on.as_ref() == Some(&detail.node))?;
+    match config.resource(name) {
+        None => Some(Ends::Removed),
+        Some(new) => {
+            (new.exec.to_string() != status.exec).then_some(Ends::Changed { is_paused: detail.pause.is_some() })
+        }
+    }
+}
+
 /// `file`: the path of the configuration, which is not the one in force; `entries`: what the daemon says of all its resources.
 pub(super) fn look(file: &str, config: &Config, entries: &[Entry<ResourceStatus>], found: &mut Findings) {
     for Entry { resource: name, outcome } in entries {
@@ -15,16 +35,10 @@ pub(super) fn look(file: &str, config: &Config, entries: &[Entry<ResourceStatus>
             let new = resource.nodes.iter().filter(|node| !known.is_empty() && !known.contains(node));
             new.for_each(|new| found.warning(added(name, new, resource.nodes.len())));
         }
-        // What runs elsewhere is for the check there.
-        let Some(detail) = status.detail.as_ref().filter(|detail| detail.runs_on.as_ref() == Some(&detail.node)) else {
-            continue;
-        };
-        match config.resource(name) {
-            None => found.warning(removed(file, name, renamed(config, entries, &status.exec))),
-            Some(resource) if resource.exec.to_string() != status.exec => {
-                found.warning(changed(file, name, detail.pause.is_some()));
-            }
-            Some(_) => {}
+        match ends(config, name, status) {
+            Some(Ends::Removed) => found.warning(removed(file, name, renamed(config, entries, &status.exec))),
+            Some(Ends::Changed { is_paused }) => found.warning(changed(file, name, is_paused)),
+            None => why_not_rename(config, entries, name, status).into_iter().for_each(|why| found.error(why)),
         }
     }
 }

@@ -58,7 +58,7 @@ pub(crate) fn setup(common: &Common, mut wanted: Setup) -> Result<(String, bool)
     }
     write(&path, &text)?;
     let common = Common { config: Some(path.clone()), node: Some(node.as_str().to_string()), ..common.clone() };
-    let checked = crate::ctl::check::check(&Source::new(&common)?, None, false)?;
+    let (_, checked) = crate::ctl::check::check(&Source::new(&common)?, None, false)?;
     let has_systemd = Path::new(SYSTEMD).exists();
     let text = next_steps(&path, &wanted, members().find(is_here), has_systemd) + &checked.complaints();
     Ok((text, checked.has_errors()))

@@ -15,7 +15,7 @@ use hastmon_core::wire::reply::{AboutReply, Entry, ResourceStatus};
 use super::{Seen, VERSION, next, refuse, restart, service};
 use crate::cli::{self, DaemonArgs};
 use crate::config_file::quoted;
-use crate::ctl::client::{ControlError, about, done, print};
+use crate::ctl::client::{ControlError, about, print};
 use crate::ctl::leave;
 use crate::os::sysexits;
 use crate::store;
@@ -41,6 +41,14 @@ struct Started {
     environment: Vec<(OsString, OsString)>,
 }
 
+/// That there is nothing to do.
+pub(super) fn in_force(control: &Path) -> Option<String> {
+    let started = Started::find(store::used_by(Path::new(&about(control)?.statedir))?).ok()?;
+    let program = started.program.display();
+    (!started.is_replaced)
+        .then(|| format!("{program} is in force here already: nothing was installed there since hastmon was started"))
+}
+
 /// Replaces the daemon, or says what to type.
 pub(super) fn replace(control: &Path, entries: &[Entry<ResourceStatus>], options: &str) -> Result<u8, ControlError> {
     let about = about(control);
@@ -48,13 +56,6 @@ pub(super) fn replace(control: &Path, entries: &[Entry<ResourceStatus>], options
     let Some(started) = pid.and_then(|pid| Started::find(pid).ok()) else {
         return refuse(sysexits::UNAVAILABLE, &unknown(pid, options, about.is_some_and(|about| about.leaves)));
     };
-    if !started.is_replaced {
-        return done(&format!(
-            "{} is in force here already: nothing was installed there since hastmon was started.\n{}",
-            started.program.display(),
-            next(entries)
-        ));
-    }
     let why_not = started.why_other_version().or_else(|| started.why_by_hand(about.as_ref()));
     if let Some(why) = why_not {
         return refuse(sysexits::UNAVAILABLE, &why);

@@ -3,6 +3,7 @@
 use hastmon_core::config::{Config, Resource};
 use hastmon_core::wire::reply::{Entry, ResourceStatus};
 
+use crate::ctl::check::reload::{Ends, ends};
 use crate::ctl::client::ControlError;
 use crate::ctl::others::ask_others;
 use crate::session::SAME_SECRET;
@@ -53,14 +54,10 @@ fn is_connected(entries: &[Entry<ResourceStatus>], resource: &str, node: &str) -
 
 /// What runs here, and would be stopped for the file.
 fn why_stopped(config: &Config, Entry { resource: name, outcome }: &Entry<ResourceStatus>) -> Option<String> {
-    let status = outcome.as_ref().ok()?;
-    let detail = status.detail.as_ref().filter(|detail| detail.runs_on.as_ref() == Some(&detail.node))?;
-    let what = match config.resource(name) {
-        None => "is not in the file any more",
-        Some(new) if new.exec.to_string() != status.exec && detail.pause.is_none() => {
-            "has another script or other parts in the file"
-        }
-        Some(_) => return None,
+    let what = match ends(config, name, outcome.as_ref().ok()?)? {
+        Ends::Removed => "is not in the file any more",
+        Ends::Changed { is_paused: false } => "has another script or other parts in the file",
+        Ends::Changed { is_paused: true } => return None,
     };
     Some(format!(
         "{name} runs here, and {what}: the restart would stop it.\nIf that is meant, first: hastmonctl reload"
