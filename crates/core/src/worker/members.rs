@@ -316,9 +316,7 @@ impl Members {
     /// Calls those that are not connected, or by old settings.
     fn call_missing(&mut self, base: &mut Base) {
         for member in self.list.iter_mut().filter(|member| member.is_outdated && member.next.is_none()) {
-            let link = base.new_link();
-            member.next = Some(link);
-            base.act(Action::Connect(link, member.address.clone()));
+            member.call_next(base);
         }
         for at in self.missing().collect::<Vec<_>>() {
             let Some(member) = self.list.get_mut(at).filter(|member| matches!(member.link, Link::Down)) else {

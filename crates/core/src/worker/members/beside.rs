@@ -5,7 +5,6 @@ use super::Members;
 use super::member::{Link, Member};
 use crate::fence::is_fenced_pair;
 use crate::time::{Duration, Instant};
-use crate::worker::action::Action;
 use crate::worker::base::Base;
 
 /// An answer is waited for this part of a heartbeat first: a worker that rests wakes half a heartbeat before the end of its lease.
@@ -37,9 +36,8 @@ impl Members {
             self.list.iter().position(|member| self.beside_at(base, member).is_some_and(|at| now >= at))
         {
             let Some(member) = self.list.get_mut(at) else { return };
-            let link = base.new_link();
-            (member.next, member.is_called_beside) = (Some(link), true);
-            base.act(Action::Connect(link, member.address.clone()));
+            member.is_called_beside = true;
+            member.call_next(base);
         }
     }
 }

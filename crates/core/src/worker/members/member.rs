@@ -135,6 +135,13 @@ impl Member {
         }
     }
 
+    /// Begins the connection that is to take the place of the one in use.
+    pub(super) fn call_next(&mut self, base: &mut Base) {
+        let link = base.new_link();
+        self.next = Some(link);
+        base.act(Action::Connect(link, self.address.clone()));
+    }
+
     pub(super) fn drop_next(&mut self, base: &mut Base) {
         self.is_outdated = false;
         self.next.take().into_iter().for_each(|next| base.act(Action::Disconnect(next)));
