@@ -196,6 +196,21 @@ fn a_program_that_cannot_work_is_a_start_that_has_failed_with_its_exit_code_and_
 }
 
 #[test]
+fn a_server_that_goes_into_the_background_and_writes_over_its_environment_is_found_without_control_groups() {
+    let script = "setsid env -i sh -c 'sleep 20; :' \"$0\" & until grep -q ^sh /proc/$!/comm && ! grep -q HASTMON /proc/$!/environ; do :; done";
+    let mut program = Program::new("nginx", script);
+    program.words.push(program.name.clone());
+    program.has_groups = false;
+    // On a busy machine it has not gone within the first steps.
+    if program.call("start").code == 0 {
+        wait_for("it has gone", || program.call("status").code != 0);
+        program.must("status", 2);
+        program.must("stop", 0);
+    }
+    assert_eq!(program.all(), [0; 0]);
+}
+
+#[test]
 fn the_number_of_a_program_that_has_ended_may_be_anothers() {
     let program = Program::new("reused", "exec sleep 1000");
     program.must("start", 0);

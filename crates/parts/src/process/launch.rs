@@ -6,7 +6,8 @@ use std::process::Command;
 use rustix::process::setsid;
 
 use super::lost::RECORD;
-use super::record::{MARK, Place};
+use super::mark::{self, MARK};
+use super::record::Place;
 
 /// Becomes the program: in a session of its own, and on record. The words are those that [`Process`](super::Process) has added to its launcher.
 /// Returns only when that fails: why.
@@ -19,7 +20,10 @@ pub fn launch(mut words: impl Iterator<Item = String>) -> String {
     let printed = rustix::fs::fstat(rustix::stdio::stderr()).map_or(0, |file| u64::try_from(file.st_size).unwrap_or(0));
     match place.enter(printed) {
         Ok((record, _open)) => {
-            let error = Command::new(&program).args(words).env(MARK, record.mark()).env(RECORD, &place.record).exec();
+            let main = record.first();
+            mark::set(&main);
+            let error =
+                Command::new(&program).args(words).env(MARK, mark::variable(&main)).env(RECORD, &place.record).exec();
             format!("{program}: {error}")
         }
         Err(error) => format!("{program} cannot be put on record: {error}"),

@@ -1,8 +1,9 @@
 //! A program that stays in the foreground, for hosts without a service manager. It outlives whoever has started it: which process it is stands in a
-//! file until the next boot, and what belongs to it is known by its control group, or by its session and a mark in its environment.
+//! file until the next boot, and what belongs to it is known by its control group, or by its session and its marks.
 //!
 //! - `launch`: the last steps before it is the program
 //! - `record`: which process it is, and what of it lives
+//! - `mark`: what all that it starts inherits
 //! - `lost`: what lives of it when that is not on record
 //! - `output`: where it prints to
 //! - `table`, `ps`: the processes of a host
@@ -23,6 +24,7 @@ use record::{Place, Record};
 
 mod launch;
 mod lost;
+mod mark;
 mod output;
 #[cfg(any(test, not(target_os = "linux")))]
 mod ps;

@@ -16,10 +16,9 @@ use rustix::process::{PidfdFlags, pidfd_open};
 use crate::control_group;
 use crate::names::{directory_of, file_name, run_directory};
 
+use super::mark::{self, MARK};
 use super::{Entry, Owner, lost, numbered, table};
 
-/// The variable that marks what belongs to a program, where there are no control groups.
-pub(super) const MARK: &str = "HASTMON_PROCESS";
 /// In the place of a record: it was stopped, or looked for and not found. An empty file says nothing, as one that is missing.
 const STOPPED: &str = "stopped\n";
 
@@ -199,9 +198,9 @@ impl Record {
         format!("{} {} {} {group}\n", self.main, self.began, self.printed_before)
     }
 
-    /// What its environment has: no other process has had that number and that beginning.
-    pub(super) fn mark(&self) -> String {
-        format!("{}-{}", self.main, self.began)
+    /// Its first process, which has begun a session.
+    pub(super) fn first(&self) -> Entry {
+        Entry { process: self.main, session: self.main.as_raw_pid(), began: self.began.clone() }
     }
 
     /// Whether it is the child of this number.
@@ -231,12 +230,10 @@ impl Record {
             return control_group::all_in(group).map_err(unclear);
         }
         let all = table::all().map_err(unclear)?;
-        let main = self.main.as_raw_pid();
+        let main = self.first();
         // The number of a session is nobody else's as long as one of it lives.
         let is_others = all.iter().any(|entry| entry.process == self.main && entry.began != self.began);
-        let mark = Some(self.mark());
-        let is_own =
-            |entry: &Entry| (entry.session == main && !is_others) || table::variable(entry.process, MARK) == mark;
+        let is_own = |entry: &Entry| (entry.session == main.session && !is_others) || mark::has(entry, &main);
         Ok(all.into_iter().filter(is_own).map(|entry| entry.process).collect())
     }
 
