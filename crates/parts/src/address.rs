@@ -219,6 +219,10 @@ impl Part for Address {
         })
     }
 
+    fn ends_at_once(&self) -> bool {
+        true
+    }
+
     /// Announces a young address again, too.
     fn status(&self) -> State {
         self.look().unwrap_or_else(State::Unclear)

@@ -131,6 +131,11 @@ pub trait Part {
         Ok(())
     }
 
+    /// Whether its end takes no time to speak of.
+    fn ends_at_once(&self) -> bool {
+        false
+    }
+
     /// Whether parts that are started after this one work on what it gives them, and have to be started anew with it.
     fn carries_others(&self) -> bool {
         false

@@ -25,6 +25,8 @@ impl Named {
 
 /// Of the time that is left a part has so much, in per cent, to stop: what stands before it must be stopped, too, also when this one fails.
 const SHARE: u32 = 80;
+/// For parts before it that end at once no more than this is kept.
+const A_MOMENT: Duration = Duration::from_millis(500);
 
 /// Starts all, up to the first that fails. What stands on a part that was not there is started anew: it would go on with what was there before.
 ///
@@ -69,11 +71,20 @@ fn end(
         .rev()
         .filter_map(|(before, named)| {
             let left = within.saturating_sub(now() - began);
-            let own = if before == 0 { left } else { left * SHARE / 100 };
-            named.tell(way(&*named.part, own)).err()
+            named.tell(way(&*named.part, share(parts.get(..before).unwrap_or_default(), left))).err()
         })
         .collect();
     if failed.is_empty() { Ok(()) } else { Err(failed) }
+}
+
+/// What a part has of the time that is left, with these before it.
+fn share(before: &[Named], left: Duration) -> Duration {
+    let usual = left * SHARE / 100;
+    match before {
+        [] => left,
+        _ if before.iter().all(|named| named.part.ends_at_once()) => usual.max(left.saturating_sub(A_MOMENT)),
+        _ => usual,
+    }
 }
 
 /// All of them together, and a sentence for each that is not as it should be, or not as the others.
@@ -137,6 +148,9 @@ mod tests {
         fn last_words(&self) -> Option<String> {
             self.fails.then(|| "killed".to_string())
         }
+        fn ends_at_once(&self) -> bool {
+            self.name == "address"
+        }
         fn carries_others(&self) -> bool {
             self.is_ground
         }
@@ -169,6 +183,14 @@ mod tests {
         stop(&parts, WITHIN).unwrap();
         assert_eq!(*notes.borrow(), ["stop unit", "stop address", "stop disk"]);
         assert_eq!(status(&parts), (State::Stopped, Vec::new()));
+    }
+
+    #[test]
+    fn an_address_takes_no_time_from_the_stop_of_the_service_behind_it() {
+        let (parts, _) = parts("");
+        let of = |before: &[Named], seconds| share(before, Duration::from_secs(seconds)).as_millis();
+        assert_eq!([of(&[], 60), of(&parts[1..2], 60), of(&parts[..2], 60)], [60_000, 59_500, 48_000]);
+        assert_eq!(of(&parts[1..2], 1), 800);
     }
 
     #[test]

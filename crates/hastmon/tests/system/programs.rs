@@ -234,7 +234,8 @@ fn the_number_of_a_program_that_has_ended_may_be_anothers() {
 fn a_program_that_heeds_no_signal_is_killed_in_time_and_what_it_says_at_its_end_is_kept() {
     let program = Program::new("deaf", "trap 'echo asked to end' TERM; while :; do sleep 0.1; done");
     program.must("start", 0);
-    program.must("stop", 0);
+    let stopped = program.call("stop");
+    assert!(stopped.code == 0 && stopped.stderr.contains("3.4 s after the signal TERM, and is KILLED"), "{stopped:?}");
     assert!(fs::read_to_string(program.log()).unwrap().contains("asked to end"));
     program.must("status", 1);
 }

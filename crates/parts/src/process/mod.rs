@@ -225,7 +225,15 @@ impl Part for Process {
     fn stop(&self, within: Duration) -> Result<(), String> {
         let began = now();
         let Some(record) = self.place.find()? else { return Ok(()) };
-        Self::end(&record, Signal::TERM, began + within / 4 * ORDERLY_QUARTERS)?;
+        let orderly = within / 4 * ORDERLY_QUARTERS;
+        if let Some(process) = Self::end(&record, Signal::TERM, began + orderly)?.first() {
+            // As a script says it: the log has it.
+            eprintln!(
+                "{} has not ended {:.1} s after the signal TERM, and is KILLED: if it needs longer, raise stop_timeout",
+                table::name(*process),
+                orderly.as_secs_f64()
+            );
+        }
         self.kill_all(&record, began + within - within / LAST_WORDS)
     }
 
