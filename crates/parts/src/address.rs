@@ -165,6 +165,21 @@ impl Address {
 }
 
 /// An error of the system, with what it means here.
+/// What tells that a link of this host has changed: an address may have a place now, or none any more.
+#[cfg(target_os = "linux")]
+#[must_use]
+pub fn watch_links() -> Option<Sign> {
+    let holds = |changes: &OwnedFd| !system::may_concern(changes, IpAddr::from([0; 4]));
+    Some(Sign::readable(system::changes_of_links().ok()?, holds))
+}
+
+/// Nothing tells that here.
+#[cfg(not(target_os = "linux"))]
+#[must_use]
+pub const fn watch_links() -> Option<crate::watch::Sign> {
+    None
+}
+
 fn told(what: &str, error: &io::Error) -> String {
     format!("{what}: {}", system::explain(error))
 }

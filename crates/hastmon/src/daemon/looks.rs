@@ -4,6 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::os::fd::OwnedFd;
 use std::process::{Output, Stdio};
 use std::rc::Rc;
 use std::time::Duration;
@@ -13,11 +14,16 @@ use hastmon_core::daemon::{Daemon, Input};
 use hastmon_core::event::{Event, GiveUp, RoleReason};
 use hastmon_core::supervisor::Supervisor;
 use hastmon_core::types::Role;
+use hastmon_parts::address;
+use hastmon_parts::watch::Holds;
 use rustix::process::{Pid, Signal, kill_process_group};
+use tokio::io::Interest;
+use tokio::io::unix::AsyncFd;
 use tokio::process::Command;
 use tokio::sync::{Notify, mpsc, oneshot};
 
 use super::News;
+use crate::ipc::watched;
 use crate::os::clock;
 use crate::os::realtime::Starter;
 use crate::parts::{CHECK, ROOM};
@@ -44,6 +50,30 @@ pub(super) struct Subject {
     exec: Program,
     node: String,
     role: Role,
+}
+
+impl Subject {
+    fn has_address(&self) -> bool {
+        matches!(&self.exec, Program::Parts(parts) if parts.iter().any(|part| matches!(part, Part::Address { .. })))
+    }
+}
+
+/// The links of this host. A cable is pulled within a moment, and a switchover must not stop a service for a standby that has lost it.
+struct Links(AsyncFd<OwnedFd>, Holds);
+
+impl Links {
+    fn watch() -> Option<Self> {
+        let (descriptor, _, holds) = address::watch_links()?.into_parts();
+        Some(Self(watched(descriptor, Interest::READABLE).ok()?, holds))
+    }
+
+    /// Waits until one has changed; `None`: that cannot be seen.
+    async fn change(&self) -> Option<()> {
+        while self.1(self.0.get_ref()) {
+            self.0.readable().await.ok()?.clear_ready();
+        }
+        Some(())
+    }
 }
 
 /// All resources that have parts, but for those that are only watched here.
@@ -75,6 +105,7 @@ pub(super) const fn may_be_of_parts(event: &Event) -> bool {
 pub(super) async fn watch(news: mpsc::Sender<News>, starter: Rc<Starter>, changed: Rc<Notify>) {
     // Those that can work, with what they are made of.
     let mut seen: BTreeMap<String, Program> = BTreeMap::new();
+    let mut links = None;
     loop {
         let (asks, answer) = oneshot::channel();
         if news.send(News::Subjects(asks)).await.is_err() {
@@ -82,6 +113,7 @@ pub(super) async fn watch(news: mpsc::Sender<News>, starter: Rc<Starter>, change
         }
         let Ok(subjects) = answer.await else { return };
         seen = subjects.iter().filter_map(|subject| seen.remove_entry(&subject.resource)).collect();
+        links = if subjects.iter().any(Subject::has_address) { links.or_else(Links::watch) } else { None };
         let mut pause = LOOK_EVERY;
         for subject in subjects {
             if subject.role != Role::Secondary && seen.get(&subject.resource) == Some(&subject.exec) {
@@ -107,6 +139,7 @@ pub(super) async fn watch(news: mpsc::Sender<News>, starter: Rc<Starter>, change
         tokio::select! {
             () = tokio::time::sleep(pause) => {}
             () = changed.notified() => {}
+            Some(()) = async { links.as_ref()?.change().await } => {}
         }
     }
 }

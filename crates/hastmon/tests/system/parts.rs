@@ -125,6 +125,28 @@ fn a_standby_that_lacks_what_the_service_needs_promises_nothing_on_any_node() {
 }
 
 #[test]
+fn a_standby_that_has_just_lost_the_link_of_the_address_says_so_and_nothing_is_stopped_for_it() {
+    let Some(lab) = cluster("address 10.88.0.100/24") else { return };
+    let ip = |node: &str, words: &str| {
+        let output = run(lab.hosts().command(node, "ip").args(words.split(' ')));
+        assert_eq!(output.code, 0, "{output:?}");
+    };
+    join_subnet(&lab, "a", 1);
+    for words in ["link add v0 up type veth peer name v1", "link set v1 up", "addr add 10.88.0.2/24 dev v0"] {
+        ip("b", words);
+    }
+    ["a", "w"].into_iter().for_each(|node| lab.start(node));
+    lab.wait_runs("a");
+    lab.start("b");
+    wait_for("b is ready", || lab.res("b").says("standby").starts_with("would take over in about"));
+    ip("b", "link set v1 down");
+    wait_for("b says so", || lab.res("b").says("standby").contains("v0 has no link"));
+    let refused = lab.ctl("a", &["switchover", "res", "b"]);
+    assert!(refused.code == 1 && refused.stderr.contains("v0 has no link"), "{refused:?}");
+    assert_eq!(lab.count("a", "stop res"), 0);
+}
+
+#[test]
 fn a_standby_whose_own_address_is_named_by_mistake_keeps_it_and_says_that_it_cannot_take_over() {
     let Some(lab) = cluster("address 10.88.0.2/24") else { return };
     join_subnet(&lab, "a", 1);

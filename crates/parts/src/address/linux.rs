@@ -14,7 +14,7 @@ use rustix::event::{Timespec, poll};
 use rustix::time::{ClockId, clock_gettime};
 
 use super::link::{Held, Link};
-pub(super) use changes::{changes, may_concern};
+pub(super) use changes::{changes, changes_of_links, may_concern};
 pub(super) use neighbours::{announce, other_holder};
 use netlink::Change;
 

@@ -17,10 +17,18 @@ const ADDRESSES_V6: u32 = 0x100;
 
 /// A socket that becomes readable at each change.
 pub(in super::super) fn changes(ip: IpAddr) -> io::Result<OwnedFd> {
+    hear(LINKS | if ip.is_ipv4() { ADDRESSES_V4 } else { ADDRESSES_V6 })
+}
+
+/// The same for links alone.
+pub(in super::super) fn changes_of_links() -> io::Result<OwnedFd> {
+    hear(LINKS)
+}
+
+fn hear(groups: u32) -> io::Result<OwnedFd> {
     let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
     let socket = socket_with(rustix::net::AddressFamily::NETLINK, SocketType::RAW, flags, None)?;
-    let addresses = if ip.is_ipv4() { ADDRESSES_V4 } else { ADDRESSES_V6 };
-    bind(&socket, &SocketAddrNetlink::new(0, LINKS | addresses))?;
+    bind(&socket, &SocketAddrNetlink::new(0, groups))?;
     Ok(socket)
 }
 
