@@ -4,6 +4,7 @@
 mod report;
 
 use std::io::{self, Write as _};
+use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -12,6 +13,7 @@ use std::time::Duration;
 use hastmon_core::config::Resource;
 use hastmon_core::pause::Pause;
 use hastmon_core::types::{Role, State};
+use hastmon_core::wire::detail::NodeDetail;
 use hastmon_core::wire::reply::{Entry, ResourceStatus, SwitchoverReply};
 use hastmon_core::wire::request::Request;
 use tokio::signal::unix::{SignalKind, signal};
@@ -28,6 +30,10 @@ const LOOK_EVERY: Duration = Duration::from_millis(100);
 /// So many heartbeats, and this much more, is waited until the nodes have heard from each other how the last switchover ended.
 const PATIENCE_BEATS: u32 = 4;
 const PATIENCE: Duration = Duration::from_secs(10);
+/// In the first round the resource stays on the other node for so many heartbeats: a service whose port is taken ends a moment after its start.
+const STAY_BEATS: u32 = 3;
+/// But for so long at least, and at most.
+const STAY: RangeInclusive<Duration> = Duration::from_secs(2)..=Duration::from_secs(10);
 /// Events of the resource that are looked through for what its script took before.
 const LAST_EVENTS: u64 = 2000;
 
@@ -38,6 +44,8 @@ struct Seen {
     role: Role,
     state: Option<State>,
     runs_on: Option<String>,
+    /// The primary, when it is starting the resource or finds that only some of it runs.
+    starts_on: Option<String>,
     in_reach: u32,
     needed: u32,
     voters: u32,
@@ -74,11 +82,15 @@ impl Seen {
     fn of(resource: &str, status: &ResourceStatus) -> Option<Self> {
         let detail = status.detail.as_ref()?;
         let pause = |(node, paused)| Pause { version: 0, node, paused: Some(paused) };
+        let starts = |node: &&NodeDetail| {
+            node.role == Some(Role::Primary) && matches!(node.state, Some(State::Starting | State::Unknown))
+        };
         Some(Self {
             node: detail.node.clone(),
             role: status.role,
             state: status.worker.as_ref().map(|worker| worker.state),
             runs_on: detail.runs_on.clone(),
+            starts_on: detail.nodes.iter().find(starts).map(|node| node.node.clone()),
             in_reach: detail.in_reach.unwrap_or(detail.voters),
             needed: detail.needed,
             voters: detail.voters,
@@ -165,7 +177,7 @@ struct Run<'a, C> {
 
 impl<C: Cluster> Run<'_, C> {
     fn all(mut self) -> Report {
-        while let Some((round, way)) = next_leg(&self.report.legs, self.report.rounds, self.cluster.is_interrupted()) {
+        while let Some((round, way)) = next_leg(&self.report.legs, self.report.rounds, self.is_called_off()) {
             let leg = match self.leg(round, way) {
                 Tried::Over(leg) => leg,
                 Tried::Refused(why) if self.report.legs.is_empty() => {
@@ -182,7 +194,14 @@ impl<C: Cluster> Run<'_, C> {
                 self.report.end = End::Failed(why.clone());
             }
             self.cluster.tell(&leg);
+            let has_arrived = (round, way) == (1, Way::There) && leg.outcome.is_ok();
             self.report.legs.push(leg);
+            if let Some(node) = has_arrived.then(|| self.where_it_ends()).flatten() {
+                self.report.end = End::DoesNotStay(format!(
+                    "it has ended on {node} right after its start, and a failover to {node} would not work. See there: hastmonctl explain {}",
+                    self.report.resource
+                ));
+            }
         }
         let is_short = u32::try_from(self.report.completed()).is_ok_and(|done| done < self.report.rounds);
         if self.report.end == End::Done && is_short {
@@ -190,6 +209,25 @@ impl<C: Cluster> Run<'_, C> {
         }
         self.find_it();
         self.report
+    }
+
+    fn is_called_off(&self) -> bool {
+        self.cluster.is_interrupted() || self.report.end != End::Done
+    }
+
+    /// Leaves it on the other node for a moment; that node, if it has to start it again.
+    fn where_it_ends(&mut self) -> Option<String> {
+        let mut waited = Duration::ZERO;
+        loop {
+            let seen = self.cluster.look().ok().filter(|seen| !seen.runs_here() && !self.cluster.is_interrupted())?;
+            if seen.starts_on.is_some() && seen.starts_on == self.report.to {
+                return seen.starts_on;
+            }
+            if waited >= (seen.heartbeat * STAY_BEATS).clamp(*STAY.start(), *STAY.end()) {
+                return None;
+            }
+            waited += self.cluster.pause();
+        }
     }
 
     fn target(&self, way: Way) -> Option<String> {
@@ -360,6 +398,10 @@ fn show(report: &Report, what: &Drill) -> Result<u8, ControlError> {
         }
         End::Interrupted => {
             log::error!("Interrupted after {done} of {} rounds. {}", report.rounds, report.state());
+            sysexits::REFUSED
+        }
+        End::DoesNotStay(why) => {
+            log::error!("The drill has failed: {why}. {}", report.state());
             sysexits::REFUSED
         }
         End::Failed(why) => {

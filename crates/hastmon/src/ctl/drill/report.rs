@@ -109,6 +109,8 @@ pub(crate) enum End {
     Interrupted,
     /// A leg has failed: why.
     Failed(String),
+    /// It has got to the other node, and ended there: in words.
+    DoesNotStay(String),
 }
 
 /// All that there is to tell.
@@ -137,7 +139,8 @@ impl Report {
 
     /// Rounds that were made as a whole.
     pub(crate) fn completed(&self) -> usize {
-        self.legs.iter().filter(|leg| leg.way == Way::Back && leg.outcome.is_ok()).count()
+        let has_stayed = !matches!(self.end, End::DoesNotStay(_));
+        self.legs.iter().filter(|leg| has_stayed && leg.way == Way::Back && leg.outcome.is_ok()).count()
     }
 
     /// Whether it runs where it was.
@@ -186,7 +189,7 @@ impl Report {
             End::Done => ("done", None),
             End::Refused(why) => ("refused", Some(why)),
             End::Interrupted => ("interrupted", None),
-            End::Failed(why) => ("failed", Some(why)),
+            End::Failed(why) | End::DoesNotStay(why) => ("failed", Some(why)),
         };
         let of = |way| {
             let values = self.interruptions(way);

@@ -14,6 +14,8 @@ struct Fake {
     comes_home: bool,
     state: State,
     paused: Option<String>,
+    /// It does not stay up on b.
+    ends_there: bool,
 }
 
 fn fake() -> Fake {
@@ -27,6 +29,7 @@ fn fake() -> Fake {
         comes_home: false,
         state: State::Stopped,
         paused: None,
+        ends_there: false,
     }
 }
 
@@ -53,6 +56,7 @@ impl Cluster for Fake {
             role: if is_here { Role::Primary } else { Role::Secondary },
             state: Some(if is_here { State::Run } else { self.state }),
             runs_on: Some(self.on.to_string()),
+            starts_on: (self.ends_there && !is_here).then(|| self.on.to_string()),
             in_reach: self.in_reach,
             needed: 2,
             voters: 3,
@@ -204,4 +208,12 @@ fn the_question_says_how_often_and_about_how_long() {
     assert_eq!(took(line), Some(("stop".to_string(), Duration::from_micros(12_500))));
     let failed = br#"{"detail":{"hook":"stop","outcome":{"ended":{"code":1}},"took_ms":12.5}}"#;
     assert_eq!(took(failed), None);
+}
+
+#[test]
+fn what_does_not_stay_up_on_the_other_node_is_fetched_back_and_has_failed() {
+    let mut fake = Fake { ends_there: true, ..fake() };
+    let report = run(&mut fake, 3, None);
+    assert!(matches!(&report.end, End::DoesNotStay(why) if why.starts_with("it has ended on b")), "{:?}", report.end);
+    assert_eq!((report.completed(), report.legs.len(), report.runs_on.as_deref()), (0, 2, Some("a")));
 }
