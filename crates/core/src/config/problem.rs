@@ -294,9 +294,11 @@ impl Problem<'_> {
             Self::Character(Some('&' | '|' | '<' | '>' | '$' | '`')) => {
                 "no shell reads this file: leave out what is meant for one, or put the whole value into quotes"
             }
+            Self::Character(Some('\\')) => "no line is continued in the next one: write all of it in one line",
+            Self::Character(Some('\'' | '\u{2018}'..='\u{201f}')) => "quotes are these alone: \"",
             Self::Character(Some('!'..='~')) => "put the whole value into quotes",
             Self::Character(None) => {
-                "put the whole value into quotes; what is meant for a shell (`&`, `>`) has no place here"
+                "put the whole value into double quotes (\"), or type it anew if it came here by copying; it is not shown, since it may be a secret"
             }
             Self::Character(_) => {
                 "perhaps it is invisible and came here by copying: write the word anew, or put it into quotes"

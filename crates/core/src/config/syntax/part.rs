@@ -51,6 +51,19 @@ impl Parser<'_, '_> {
         }
     }
 
+    /// A word with strange characters may be a password, whatever stands before it: unless the part takes none, or the word is a sign for a shell.
+    fn hide_if_secret(&mut self, keyword: &Token, faulty: &Token) {
+        let text = |span: Range<usize>| self.text.get(span).unwrap_or_default();
+        let takes_none = matches!(text(keyword.span.clone()), "address" | "unit" | "exec");
+        let is_for_shell =
+            matches!(text(faulty.span.clone()), "&" | "&&" | "|" | ";" | ">" | ">>" | "<" | "2>&1" | "\\");
+        if program::is_like_secret(text(keyword.span.start..self.problems.line_end(keyword.span.start))) {
+            self.problems.hide_line(keyword.span.start);
+        } else if !takes_none && !is_for_shell {
+            self.problems.hide_line(faulty.span.start);
+        }
+    }
+
     /// The words up to the end of the line, and where they stand. What touches is one word: `ip="192.0.2.10"`. `None`: one of them is faulty, which was
     /// told.
     fn words_of_line(&mut self, keyword: &Token) -> Option<Words> {
@@ -63,7 +76,7 @@ impl Parser<'_, '_> {
                 return None;
             }
             let Some(text) = token.path(self.text) else {
-                self.problems.hide_line(keyword.span.start);
+                self.hide_if_secret(keyword, &token);
                 is_sound &= !self.fault(&token);
                 continue;
             };
