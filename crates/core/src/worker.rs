@@ -77,6 +77,8 @@ pub struct Worker {
     /// Connections that were lost while it rests, when, and why.
     unheard: Vec<(Instant, LinkId, String)>,
     handover: Option<Handover>,
+    /// This secondary is to ask the primary for the resource, as soon as it is ready for it.
+    fetches_until: Option<Instant>,
     /// The main daemon is gone, and this primary waits for the next one.
     waits: Option<Waits>,
 }
@@ -196,7 +198,16 @@ impl Worker {
             members
         });
         let rest = Rest::No { calm_since: now, offered: None };
-        Box::new(Self { base, duty, members, rest, unheard: Vec::new(), handover: None, waits: None })
+        Box::new(Self {
+            base,
+            duty,
+            members,
+            rest,
+            unheard: Vec::new(),
+            handover: None,
+            fetches_until: None,
+            waits: None,
+        })
     }
 
     /// Something happened: what shall be done?
@@ -323,6 +334,7 @@ impl Worker {
             }
         }
         self.mind_hand_over(now);
+        self.mind_fetch(now);
         if self.base.ending.is_none() {
             match &mut self.duty {
                 Duty::Primary(primary) => {

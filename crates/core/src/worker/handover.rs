@@ -1,4 +1,5 @@
-//! A primary is to hand the resource over. Decides whether it ends for that: only for a node that has just said that it is ready.
+//! A primary is to hand the resource over, or a secondary is to fetch it. Decides whether the primary ends for that: only for a node that has just said that
+//! it is ready.
 
 use alloc::format;
 use alloc::string::{String, ToString};
@@ -46,9 +47,33 @@ impl Worker {
         asked + self.base.heartbeat().max(LEAST_ANSWER_TIME)
     }
 
-    /// Until when the node has to answer that is to get the resource.
+    /// Until when the node has to answer that is to get the resource; or this one has to be ready for it.
     pub(super) fn hands_over_until(&self) -> Option<Instant> {
-        self.handover.as_ref().map(|handover| handover.answers_by)
+        self.handover.as_ref().map(|handover| handover.answers_by).or_else(|| self.ready_by())
+    }
+
+    /// A secondary is to get the resource: the primary hands it over.
+    pub(super) fn fetch(&mut self, now: Instant) {
+        self.fetches_until = Some(now + self.base.resource.status_timeout);
+    }
+
+    /// A worker that has just begun has to call its script and the other nodes first. A way back right after a switchover meets that.
+    fn ready_by(&self) -> Option<Instant> {
+        let (until, began) = (self.fetches_until?, self.members.as_deref()?.began());
+        Some(if self.base.has_status() { until.min(began + LEAST_ANSWER_TIME) } else { until })
+    }
+
+    pub(super) fn mind_fetch(&mut self, now: Instant) {
+        let (Some(ready_by), Some(members)) = (self.ready_by(), &mut self.members) else { return };
+        let why_not = match self.base.ending {
+            Some(_) => Some(IS_ENDING.to_string()),
+            None => match members.fetch(now, &mut self.base) {
+                Err(_) if now < ready_by => return,
+                asked => asked.err(),
+            },
+        };
+        self.fetches_until = None;
+        why_not.into_iter().for_each(|why| self.base.tell(ToDaemon::HandOverRefused(why)));
     }
 
     /// Nothing is stopped for a node that may be off: what it has said before is some heartbeats old.

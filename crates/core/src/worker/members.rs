@@ -410,7 +410,7 @@ impl Members {
         let (of, needed, in_reach) = (self.claim.voters().len(), self.claim.voters().majority(), self.reachable());
         if base.state != State::Stopped {
             let why = base.why_unknown().map_or(String::new(), |why| format!(" ({why})"));
-            return Err(format!("the resource is {} on this node{why}", base.state));
+            return Err(format!("the state of the resource on this node is {}{why}", base.state));
         }
         if in_reach < needed {
             return Err(format!("{in_reach} of {of} nodes are in reach of this node, which needs {needed}"));

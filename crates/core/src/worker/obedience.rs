@@ -150,14 +150,6 @@ impl Worker {
         }
     }
 
-    /// A secondary is to get the resource: the primary hands it over.
-    fn fetch(&mut self, now: Instant) {
-        let asked = self.members.as_mut().map_or(Ok(()), |members| members.fetch(now, &mut self.base));
-        if let Err(why) = asked {
-            self.base.tell(ToDaemon::HandOverRefused(why));
-        }
-    }
-
     /// Rests, unless what it does at each heartbeat is another thing by now than what was offered.
     fn rest_as_offered(&mut self, now: Instant) {
         let is_time = self.rest_ends(now).is_none_or(|end| now < end);

@@ -50,6 +50,15 @@ fn a_switchover_moves_the_resource_and_tells_each_step() {
 }
 
 #[test]
+fn a_node_that_has_just_given_the_resource_away_fetches_it_when_its_script_has_answered() {
+    let lab = cluster();
+    lab.before("a", "role", "sleep 1");
+    wait_for("b is ready", || switchover(&lab, "a", &["res", "b"]).code == 0);
+    let output = switchover(&lab, "a", &["res", "a"]);
+    assert_eq!(output.code, 0, "{output:?}");
+}
+
+#[test]
 fn a_switchover_to_a_node_that_is_not_ready_is_refused_and_stops_nothing() {
     let lab = plan(&["a", "b", "c", "w"]).loopback();
     lab.start_all();
