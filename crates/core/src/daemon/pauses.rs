@@ -13,7 +13,8 @@ use crate::wire::reply::PauseReply;
 #[derive(Debug)]
 pub(super) struct WaitsForPause {
     conn: ConnId,
-    names: Vec<String>,
+    /// Each with whether a longer pause of somebody else stays as it is.
+    names: Vec<(String, bool)>,
     pub(super) until: Instant,
 }
 
@@ -22,6 +23,10 @@ const MAX_WAITING_FOR_PAUSE: usize = 16;
 
 /// How many heartbeats an operator waits for a pause to be known by all: two to tell and to be answered, and those for one that is late.
 const PAUSE_BEATS: u32 = 4;
+
+/// For an operator whose pause would have ended that of another one.
+const LASTS_LONGER: &str =
+    ". That pause was there before, lasts longer than yours, and stays; hastmonctl resume ends it";
 
 impl Daemon {
     /// An operator pauses resources, or resumes them.
@@ -60,13 +65,17 @@ impl Daemon {
         let mut known = Vec::new();
         let command = if paused.is_some() { "pause" } else { "resume" };
         for (name, at) in selected {
+            let mut stays = false;
             if let Some((at, supervisor)) = at.and_then(|at| Some((at, self.resources.get(at)?))) {
                 let settings = supervisor.settings();
                 until = until.max(pass.now + settings.heartbeat_interval * PAUSE_BEATS + settings.timeout);
                 pass.commanded(Some(&name), command, &proof.caller);
-                self.on(pass, at, |supervisor, cx| supervisor.change_pause(cx, paused.cloned()));
+                stays = paused.is_some_and(|paused| supervisor.cuts_pause_short(pass.now, paused));
+                if !stays {
+                    self.on(pass, at, |supervisor, cx| supervisor.change_pause(cx, paused.cloned()));
+                }
             }
-            known.push(name);
+            known.push((name, stays));
         }
         self.waiting.push(WaitsForPause { conn, names: known, until });
     }
@@ -75,9 +84,12 @@ impl Daemon {
     pub(super) fn answer_waiting(&mut self, pass: &mut Pass<'_>) {
         for waits in core::mem::take(&mut self.waiting) {
             let is_last = pass.now >= waits.until || self.stopping;
-            let answer = |name: &String| match self.find(name) {
+            let answer = |(name, stays): &(String, bool)| match self.find(name) {
                 None => Some(Err(alloc::format!("there is no resource {name} on this node"))),
-                Some((_, supervisor)) => supervisor.pause_answer(pass.now, is_last),
+                Some((_, supervisor)) => {
+                    let more = if *stays { LASTS_LONGER } else { "" };
+                    Some(supervisor.pause_answer(pass.now, is_last)?.map(|answer| answer + more))
+                }
             };
             let answers: Vec<_> = waits.names.iter().map(answer).collect();
             match answers.into_iter().collect() {

@@ -50,6 +50,13 @@ impl Supervisor {
         self.lease_until == Some(FOR_EVER)
     }
 
+    /// Whether this pause would end before one that somebody else has begun, who counts on that.
+    pub(crate) fn cuts_pause_short(&self, now: Instant, new: &Paused) -> bool {
+        let Pause { node, paused: Some(old), .. } = self.pause_told(now) else { return false };
+        let is_others = (&*node, &old.by) != (self.peers.me(), &new.by);
+        is_others && new.left.is_some_and(|new| old.left.is_none_or(|old| old > new))
+    }
+
     /// An operator pauses the resource, or ends that.
     pub(crate) fn change_pause(&mut self, cx: &mut Context<'_>, paused: Option<Paused>) {
         let pause = self.peers.pause().pause().next(self.peers.me(), paused);
