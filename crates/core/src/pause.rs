@@ -98,6 +98,15 @@ impl fmt::Display for Pause {
     }
 }
 
+/// Why a file that has `new` in the place of `old`, made of the same, is not put into force here while `old` is paused on another node.
+pub fn renamed_too_early(old: &str, new: &str, holder: &str) -> String {
+    format!(
+        "{old} looks renamed to {new}, and is paused on {holder}, where it may still run: as {new} it would be started beside that. Next: put this file \
+         into force on {holder} first (hastmonctl reload there, or start hastmon there). If {new} is another service, or {holder} is off for certain, \
+         restart hastmon here in the place of the reload"
+    )
+}
+
 /// Letters, digits and the like of what an operator is called: it goes into logs and files.
 pub fn operator(name: &str) -> String {
     let name: String = name.chars().filter(|c| !c.is_control()).take(MAX_OPERATOR_LEN / 4).collect();

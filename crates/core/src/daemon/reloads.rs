@@ -4,9 +4,12 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
 use super::{Action, ConnId, Daemon, Pass, PeerProtocol, STOPPING};
-use crate::config::Config;
+use crate::config::{Config, Resource};
 use crate::event::Event;
 use crate::lease::Voters;
+use crate::pause::renamed_too_early;
+use crate::supervisor::Supervisor;
+use crate::time::Instant;
 use crate::wire::reply::ReloadReply;
 
 /// Callers that may wait for a reload to end. Administrators are few, and a file system that hangs must not use up the control socket.
@@ -61,13 +64,29 @@ impl Daemon {
         })
     }
 
+    /// Votes are counted by the name of a resource: under another one it would get them anew.
+    fn why_not_rename(&self, now: Instant, config: &Config) -> Option<String> {
+        let is_removed = |old: &&Supervisor| !old.is_leaving() && config.resource(&old.settings().name).is_none();
+        self.resources.iter().filter(|old| old.is_paused()).filter(is_removed).find_map(|old| {
+            let holder =
+                old.peers().bound(now).map(|bound| bound.holder).filter(|holder| *holder != old.peers().me())?;
+            // A daemon that has started there with the new file has stopped it, and gives no votes back.
+            if old.lease_report().is_some_and(|lease| lease.is_refused_by(holder)) {
+                return None;
+            }
+            let is_it = |new: &&Resource| new.exec == *old.program() && self.find(&new.name).is_none();
+            Some(renamed_too_early(&old.settings().name, &config.resources.iter().find(is_it)?.name, holder))
+        })
+    }
+
     /// The file has been read.
     pub(super) fn on_config(&mut self, pass: &mut Pass<'_>, config: Config) {
         if self.stopping {
             self.on_reload_failed(pass, STOPPING.to_string(), None);
         } else if config.resources.is_empty() && !self.resources.is_empty() {
             self.on_reload_failed(pass, NO_RESOURCE.to_string(), None);
-        } else if let Some(why) = self.why_not_change_nodes(&config) {
+        } else if let Some(why) = self.why_not_change_nodes(&config).or_else(|| self.why_not_rename(pass.now, &config))
+        {
             self.on_reload_failed(pass, why, None);
         } else {
             let changes = self.reload(pass, config);

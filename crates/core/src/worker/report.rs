@@ -85,7 +85,15 @@ pub struct LeaseReport {
     pub idle: Vec<String>,
 }
 
+/// How the reason begins why a node is missing whose daemon answers, and does not want this connection.
+pub const REFUSED: &str = "refused: ";
+
 impl LeaseReport {
+    /// Whether the daemon of a node turns this one away: as a rule its file does not have the resource.
+    pub(crate) fn is_refused_by(&self, node: &str) -> bool {
+        self.missing.iter().any(|(missing, why)| missing == node && why.starts_with(REFUSED))
+    }
+
     /// Why a node would not take over, as it says.
     pub(crate) fn why_no_takeover(&self, node: &str) -> Option<&String> {
         self.unfit.iter().find(|(of, _)| of == node)?.1.takeover.as_ref()

@@ -17,6 +17,7 @@ use crate::worker::action::Action;
 use crate::worker::base::Base;
 use crate::worker::ids::LinkId;
 use crate::worker::input::LinkEvent;
+use crate::worker::report::REFUSED;
 use crate::worker::to_daemon::ToDaemon;
 use crate::worker::unreached::Unreached;
 
@@ -38,7 +39,7 @@ impl Members {
             LinkEvent::Welcome(node) => self.on_up(now, base, link, node),
             LinkEvent::Heard(heard) => self.on_heard(now, base, link, *heard),
             LinkEvent::Failed(why) | LinkEvent::Silent(why) => self.on_lost(now, base, link, why),
-            LinkEvent::Refused { message, .. } => self.on_lost(now, base, link, format!("refused: {message}")),
+            LinkEvent::Refused { message, .. } => self.on_lost(now, base, link, format!("{REFUSED}{message}")),
             LinkEvent::Up | LinkEvent::Answer { .. } => {}
         }
     }

@@ -2,7 +2,9 @@
 //! other parts, it is stopped. Looks, and changes nothing.
 
 use hastmon_core::config::{Config, Resource};
+use hastmon_core::pause::renamed_too_early;
 use hastmon_core::wire::reply::{Entry, ResourceStatus};
+use hastmon_core::worker::REFUSED;
 
 use super::Findings;
 
@@ -41,6 +43,19 @@ pub(super) fn look(file: &str, config: &Config, entries: &[Entry<ResourceStatus>
             None => why_not_rename(config, entries, name, status).into_iter().for_each(|why| found.error(why)),
         }
     }
+}
+
+/// What a reload would be refused for.
+fn why_not_rename(
+    config: &Config,
+    entries: &[Entry<ResourceStatus>],
+    name: &str,
+    status: &ResourceStatus,
+) -> Option<String> {
+    let detail = status.detail.as_ref().filter(|detail| detail.pause.is_some() && config.resource(name).is_none())?;
+    let refuses = |holder| detail.lacking.iter().any(|(node, why)| node == holder && why.contains(REFUSED));
+    let (holder, _) = detail.bound.as_ref().filter(|(holder, _)| *holder != detail.node && !refuses(holder))?;
+    Some(renamed_too_early(name, &renamed(config, entries, &status.exec)?.name, holder))
 }
 
 /// It counts among those of which a majority is needed as soon as the others have it, whether it is there or not.

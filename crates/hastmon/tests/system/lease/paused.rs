@@ -147,3 +147,32 @@ fn what_an_operator_wants_of_a_paused_resource_is_refused_and_the_pause_named() 
     resume(&lab, "w");
     lab.wait_status("a", "primary", "run");
 }
+
+#[test]
+fn a_pause_with_an_end_does_not_end_the_longer_one_of_somebody_else() {
+    let lab = paused();
+    let output = lab.ctl("b", &["pause", "--for", "1s", "all"]);
+    assert!(output.code == 0 && output.stdout.contains("lasts longer than yours, and stays"), "{output:?}");
+    assert!(!lab.res("b").says("paused").contains("for another"), "{:?}", lab.res("b"));
+    // Who has begun it may give it an end.
+    assert_eq!(lab.ctl("w", &["pause", "--for", "1h", "res"]).code, 0);
+    wait_says(&lab, "b", "paused", "for another");
+}
+
+#[test]
+fn what_is_paused_on_another_node_is_not_started_here_under_a_new_name() {
+    let lab = paused();
+    assert_eq!(lab.stop("a"), 0);
+    lab.write_config(&lab.standard_config().replace("resource res {", "resource new {"));
+    let why = "res looks renamed to new, and is paused on a, where it may still run";
+    let (checked, refused) = (lab.ctl("b", &["check"]), lab.ctl("b", &["reload"]));
+    assert!(checked.code != 0 && checked.stdout.contains(why), "{checked:?}");
+    assert!(refused.code != 0 && refused.stderr.contains(why), "{refused:?}");
+    // As it is told there.
+    lab.start("a");
+    lab.wait_call("a", "down res", 1);
+    for node in ["b", "w"] {
+        wait_for("it is reloaded", || lab.ctl(node, &["reload"]).code == 0);
+    }
+    assert!(!lab.log_text("a").contains("MAY STILL RUN"), "{}", lab.log_text("a"));
+}
