@@ -121,6 +121,15 @@ pub enum Event {
         /// The script or the parts of that time.
         runs: String,
     },
+    /// The same of a resource that has left the file, where its `stop` could end what has run on under another name.
+    #[error(
+        "it has left the file, and MAY STILL RUN on this node: {runs} is not stopped, because what runs on here may be made of the same. Look, and \
+         stop it by hand"
+    )]
+    LeftBehind {
+        /// The script or the parts of that time.
+        runs: String,
+    },
     /// The resource ends by itself again and again, and is started again each time.
     #[error(
         "it has ended by itself {times} times within {} minutes, and was started again each time, because no other node can take it over: \

@@ -235,9 +235,14 @@ impl Supervisor {
         self.ends.stays
     }
 
-    /// The role is one in which nothing runs, and `stop` is tried again and again.
+    /// No worker of this role would find what runs.
+    const fn role_runs_nothing(&self) -> bool {
+        matches!(self.role, Role::Init | Role::Watchdog)
+    }
+
+    /// Nothing is to run here, by the role or by the file, and `stop` is tried again and again.
     pub(crate) const fn is_left_running(&self) -> bool {
-        matches!(self.role, Role::Init | Role::Watchdog) && self.ends.left_running.is_some() && self.ends.must_stop
+        (self.role_runs_nothing() || self.leaving) && self.ends.left_running.is_some() && self.ends.must_stop
     }
 
     /// The daemon stops, or the resource has left the configuration.

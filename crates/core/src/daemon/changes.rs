@@ -1,7 +1,7 @@
 //! A configuration is put into force, and what that changes.
 
 use alloc::collections::BTreeMap;
-use alloc::string::String;
+use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
 use super::{Action, Daemon, MAX_NAMES, Pass, PeerProtocol};
@@ -131,17 +131,16 @@ impl Daemon {
         let runs_on = self.resources.iter().any(Supervisor::has_run_on);
         let mut forgotten = Vec::new();
         for (resource, Earlier { pause, left, .. }) in core::mem::take(&mut self.earlier) {
-            if runs_on && left.is_some() {
-                pass.out.push(Action::Event(Some(resource.clone()), Event::MayStillRun));
-            }
-            let left = left.filter(|_| !runs_on);
-            match pause {
-                Some(record) if record.kept && record.pause.paused.is_some() => {
-                    forgotten.push(PauseRecord { runs: record.runs.or(left), ..record });
+            match (pause, left) {
+                (Some(record), left) if record.kept && record.pause.paused.is_some() => {
+                    forgotten.push(PauseRecord { runs: record.runs.or(left.filter(|_| !runs_on)), ..record });
                 }
-                _ if left.is_some() => forgotten.push(PauseRecord { runs: left, ..PauseRecord::none(resource) }),
+                (_, Some(left)) if runs_on => {
+                    pass.out.push(Action::Event(Some(resource), Event::LeftBehind { runs: left.to_string() }));
+                }
+                (_, runs @ Some(_)) => forgotten.push(PauseRecord { runs, ..PauseRecord::none(resource) }),
                 // A reload may bring it back. Nothing else holds until then.
-                pause => _ = self.earlier.insert(resource, Earlier { pause, ..Earlier::default() }),
+                (pause, None) => _ = self.earlier.insert(resource, Earlier { pause, ..Earlier::default() }),
             }
         }
         let all = self.resources.iter().map(Supervisor::settings);

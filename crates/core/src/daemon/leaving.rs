@@ -23,7 +23,8 @@ impl Daemon {
         self.stopping = true;
         self.refuse_reloads(pass);
         let mut cx = Context { now: pass.now, common: &mut self.common, out: pass.out };
-        let others = self.resources.touch_all().filter(|supervisor| supervisor.role() != Role::Primary);
+        // What has left the file and could not be stopped is not tried for ever now.
+        let others = self.resources.touch_all().filter(|other| other.role() != Role::Primary || other.is_leaving());
         others.for_each(|supervisor| supervisor.leave(&mut cx, LEAVES, true));
         self.leave_some(pass);
     }
@@ -61,7 +62,6 @@ impl Daemon {
         for mut gone in self.resources.settle() {
             let mut cx = Context { now: pass.now, common: &mut self.common, out: pass.out };
             gone.close_peers(&mut cx);
-            // What a reload has removed was told of then, and may have been stopped by hand since.
             if self.stopping && gone.is_left_to_itself() {
                 self.left_to_itself.push(gone.settings().name.clone());
             }

@@ -43,7 +43,7 @@ pub(super) struct Ends {
     at_once: u32,
     /// Why no worker could be started, as told.
     pub(super) not_started: Option<String>,
-    /// What the starts came to after which this node gave up, last.
+    /// What the starts came to after which this node gave up, last; or the `stop` that is tried again.
     pub(super) gave_up_over: Vec<Failure>,
     /// The last worker died, or could not stop what it had in hand, and that may still run: the script that can stop it.
     pub(super) left_running: Option<Program>,
@@ -85,6 +85,7 @@ impl Supervisor {
         if ended_as_told && self.ends.left_running.is_some() {
             if matches!(exit, WorkerExit::Farewell(_)) {
                 // It has said itself that the resource may still run.
+                (self.ends.gave_up_over, self.ends.last_workers) = (failures, 0);
                 self.worker = Process::Pausing(cx.now + self.settings.heartbeat_interval.max(RESTART_PAUSE));
             } else {
                 self.restart_worker(cx, "died before its resource was stopped".to_string());
@@ -183,7 +184,10 @@ impl Supervisor {
         let reports = |state| self.report.as_ref().is_some_and(|report| report.state == state);
         let (is_stopped, stop_failed) = (reports(State::Stopped), reports(State::Failed));
         let has_found = reports(State::Run) || reports(State::Stopping);
-        let nobody_follows = matches!(self.role, Role::Init | Role::Watchdog) && !self.leaving;
+        // The script of a resource that has left the file may be gone with it: to try again would have no end.
+        let is_gone =
+            self.report.iter().flat_map(|report| &report.failures).any(|failure| failure.outcome.is_unasked());
+        let nobody_follows = if self.leaving { !self.comes_back && !is_gone } else { self.role_runs_nothing() };
         let had_it_in_hand = match self.told {
             Role::Primary => true,
             Role::Secondary => !is_stopped,

@@ -398,7 +398,7 @@ fn what_has_left_the_file_is_not_stopped_beside_what_has_run_on_and_may_be_the_s
     let (left, waiting) = ([("renamed".to_string(), "/r".into())].into(), [(RESOURCE.to_string(), waiting)].into());
     (bench.daemon, bench.actions) =
         Daemon::with_found(bench.now, config, PeerProtocol::Lease, 1, Found { left, waiting, ..Found::default() });
-    assert!(bench.told().contains(&Event::MayStillRun));
+    assert!(bench.told().iter().any(|event| matches!(event, Event::LeftBehind { .. })));
     assert_eq!(workers(&mut bench), [(Role::Primary, "/r".into())]);
 }
 

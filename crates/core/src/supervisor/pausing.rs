@@ -130,7 +130,11 @@ impl Supervisor {
         self.leave(cx, "the resource has left the configuration", false);
         self.ends.left_running = found.runs;
         match self.ends.left_running {
-            Some(_) => self.start_worker(cx),
+            Some(_) => {
+                // So that a `stop` that fails is tried again.
+                self.told = Role::Primary;
+                self.start_worker(cx);
+            }
             None => self.event(cx, Event::MayStillRun),
         }
     }

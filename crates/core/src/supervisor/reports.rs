@@ -36,7 +36,8 @@ impl Supervisor {
     /// Calls of the script that have failed and still matter: of the worker that runs, and those for which the one before has given up.
     pub(crate) fn failures(&self, now: Instant) -> impl Iterator<Item = &Failure> {
         let latest = self.report().map_or(&[][..], |report| &report.failures);
-        let matters = move |old: &&Failure| self.holds_off(now).is_some() && !latest.contains(old);
+        let still_matter = self.holds_off(now).is_some() || (self.is_left_running() && latest.is_empty());
+        let matters = move |old: &&Failure| still_matter && !latest.contains(old);
         self.ends.gave_up_over.iter().filter(matters).chain(latest)
     }
 

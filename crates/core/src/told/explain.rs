@@ -102,6 +102,7 @@ pub(crate) fn explain(
         primary: of(Role::Primary).next(),
     };
     let mut why = match supervisor.role() {
+        _ if supervisor.is_left_running() => subject.why_left_running(),
         Role::Init => subject.why_init(),
         Role::Primary => subject.why_primary(),
         Role::Secondary | Role::Watchdog => subject.why_elsewhere(),

@@ -5,5 +5,5 @@ pub mod consequences;
 pub(crate) mod explain;
 pub mod headline;
 mod reserve;
-pub(crate) mod status;
+pub mod status;
 mod whereabouts;

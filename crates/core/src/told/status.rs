@@ -19,6 +19,8 @@ use crate::types::{Role, State};
 use crate::ways;
 use crate::wire::detail::{Detail, Difference, LostWay, NodeDetail, Protection, Trouble};
 
+/// How a trouble begins that tells of a `stop` which has failed here.
+pub const STOP_HAS_FAILED: &str = "stop has failed";
 /// What protects a primary that was forced.
 const UNASKED: &str =
     ": forced by an operator, nobody was asked; the lease protects it again when a majority votes for it";
@@ -218,20 +220,19 @@ fn not_fenced(supervisor: &Supervisor) -> Option<String> {
 }
 
 /// What follows from a `stop` that has failed here.
-fn not_stopped(supervisor: &Supervisor) -> Option<&'static str> {
+fn not_stopped(supervisor: &Supervisor) -> Option<String> {
     if supervisor.is_left_running() || supervisor.report().is_some_and(|report| report.state == State::Failed) {
-        return Some("stop has failed, it may still run here");
+        return Some(format!("{STOP_HAS_FAILED}, it may still run here"));
     }
-    let is_old = "stop has failed, so this node goes on with the script or parts of before: mend that, and type hastmonctl reload again";
-    supervisor.could_not_exchange().then_some(is_old)
+    let is_old = "so this node goes on with the script or parts of before: mend that, and type hastmonctl reload again";
+    supervisor.could_not_exchange().then(|| format!("{STOP_HAS_FAILED}, {is_old}"))
 }
 
 /// What is not as it should be: that it is paused, then the gravest first.
 fn troubles(now: Instant, supervisor: &Supervisor, detail: &Detail, whereabouts: &Whereabouts) -> Vec<Trouble> {
     let role = supervisor.role();
     let paused = paused_by(detail);
-    let mut troubles =
-        Vec::from_iter(not_stopped(supervisor).map(|text| Trouble { is_grave: true, text: text.to_string() }));
+    let mut troubles = Vec::from_iter(not_stopped(supervisor).map(|text| Trouble { is_grave: true, text }));
     if role == Role::Init {
         return paused.into_iter().chain(troubles).collect();
     }

@@ -258,6 +258,38 @@ fn a_resource_that_is_added_takes_up_its_role_and_one_that_is_removed_is_stopped
 }
 
 #[test]
+fn a_stop_that_fails_for_a_removal_or_the_role_init_is_told_by_all_commands_and_tried_until_it_works() {
+    let lab = Plan::new(&["a"]).lease().resources(["res", "other"].map(str::to_owned)).loopback();
+    let config = lab.standard_config();
+    let (head, tail) = (config.find("resource res").unwrap(), config.find("resource other").unwrap());
+    lab.start("a");
+    for (times, command) in [&["role", "init", "res"][..], &["reload"]].into_iter().enumerate() {
+        lab.ctl("a", &["role", "primary", "res"]);
+        wait_for("it runs", || lab.running("a") == 1 && lab.res("a").state.as_deref() == Some("run"));
+        lab.before("a", "stop", "log refused; exit 2");
+        if command == ["reload"] {
+            lab.write_config(&(config[..head].to_owned() + &config[tail..]));
+        }
+        lab.ctl("a", command);
+        for (words, told) in [
+            (&["explain", "res"][..], "but stop has failed: it MAY STILL RUN there"),
+            (&["status", "res"], "  script: stop: "),
+            (&["check"], "warning: res: stop has failed, it may still run here"),
+            (&["status", "--probe"], "CRITICAL: "),
+        ] {
+            let said = || lab.ctl("a", words).stdout;
+            wait_for(told, || {
+                said().contains(told) || said().split_whitespace().collect::<Vec<_>>().join(" ").contains(told)
+            });
+        }
+        lab.as_usual("a", "stop");
+        lab.wait_call("a", "down res", times + 1);
+        wait_for("it is known", || !lab.ctl("a", &["check"]).stdout.contains("stop has failed"));
+    }
+    wait_for("it is gone", || names(&lab, "a") == ["other"]);
+}
+
+#[test]
 fn before_a_reload_stops_what_runs_check_says_so_and_how_to_rename_it() {
     let lab = Plan::new(&["a", "b", "w"]).lease().loopback();
     lab.run_standard();

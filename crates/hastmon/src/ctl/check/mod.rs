@@ -19,6 +19,7 @@ use hastmon_core::acquaintance::Acquainted;
 use hastmon_core::config::{Config, NodeName, Places, Resource};
 use hastmon_core::hooks::Exit;
 use hastmon_core::told::consequences::{Consequences, Node, consequences};
+use hastmon_core::told::status::STOP_HAS_FAILED;
 use hastmon_core::types::Role;
 use serde_json::{Value, json};
 
@@ -229,6 +230,9 @@ impl Checked {
                 nodes::reserve(name, found.may_fail, &detail)
                     .into_iter()
                     .for_each(|warning| self.found.warning(warning));
+            }
+            for trouble in detail.troubles.iter().filter(|trouble| trouble.text.starts_with(STOP_HAS_FAILED)) {
+                self.found.warning(format!("{0}: {1} (hastmonctl explain {0})", entry.resource, trouble.text));
             }
             detail.around.iter().for_each(|around| self.found.warning(format!("{}: {around}", entry.resource)));
             self.hardware_watchdog = detail.hardware_watchdog.or(self.hardware_watchdog.take());
