@@ -164,10 +164,10 @@ impl<'a> Input<'a> {
                 let size = self.below(70);
                 Value::U8s(self.bytes(size).to_vec())
             }
-            8 => Value::Str(["init", "primary", "all", "web"].map(String::from)[self.below(4)].clone()),
+            8 => Value::Str(["init", "primary", "all", "web"][self.below(4)].into()),
             9 => Value::I8(i8::from_le_bytes(self.array())),
             10 => Value::U16s(vec![u16::from_le_bytes(self.array())]),
-            _ => Value::Str(self.text()),
+            _ => Value::Str(self.text().into()),
         }
     }
 }

@@ -5,6 +5,7 @@
 //! over counts that ([`Testimony`]) and decides here. All of it lives in the main daemon, so that a call outlives the worker that wanted it; nothing
 //! of it is on disk.
 
+use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
@@ -213,7 +214,8 @@ pub(crate) struct Decision {
 
 #[derive(Debug, Default)]
 pub(crate) struct Fence {
-    others: BTreeMap<String, Other>,
+    /// Boxed: a map sets room aside for eleven.
+    others: BTreeMap<String, Box<Other>>,
     looked: Instant,
     /// When the worker has testified last.
     told: Instant,
@@ -257,7 +259,7 @@ impl Fence {
         // One that has left the configuration with the vote of this node is waited for like any.
         self.others.retain(|node, other| settings.nodes.contains(node) || other.epoch.is_some());
         for node in settings.nodes.iter().filter(|node| *node != me) {
-            self.others.entry(node.clone()).or_insert(Other { heard: now, ..Other::default() });
+            self.others.entry(node.clone()).or_insert_with(|| Box::new(Other { heard: now, ..Other::default() }));
         }
     }
 
@@ -328,7 +330,7 @@ impl Fence {
     /// Looked at twice in the silence of a node: who was asleep meanwhile notices.
     fn next_look(&self, settings: &Resource) -> Option<Instant> {
         let matters = |other: &&Other| other.epoch.is_some() || is_fenced_pair(settings);
-        let looks = self.others.values().filter(matters).flat_map(|other| {
+        let looks = self.others.values().map(Box::as_ref).filter(matters).flat_map(|other| {
             let limit = other.limit(settings);
             [other.heard + limit / 2, other.heard + limit]
         });

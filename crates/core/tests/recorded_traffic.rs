@@ -167,7 +167,7 @@ fn decoded_as((name, value): (&str, &Value)) -> Json {
             assert!(text.starts_with("/tmp/lab-") && text.ends_with("/res.sh"), "{text}");
             json!(["string", name, "/lab/res.sh"])
         }
-        Value::Str(text) => json!(["string", name, text]),
+        Value::Str(text) => json!(["string", name, text.as_str()]),
         other => panic!("{other:?} in no recording"),
     }
 }

@@ -12,6 +12,7 @@ use crate::supervisor::Supervisor;
 use crate::time::Instant;
 use crate::types::{ErrorCode, Role};
 use crate::wire::detail::LostWay;
+use crate::wire::nv::List;
 use crate::wire::reply::{
     Entry, RemoteStatus, Reply, ResourceStatus, RoleReply, StatusReply, SwitchoverReply, WorkerStatus,
 };
@@ -91,13 +92,18 @@ impl Daemon {
     }
 
     pub(super) fn on_status(&mut self, pass: &mut Pass<'_>, conn: ConnId, proof: &Proof, names: &[String]) {
-        let mut entries = Vec::new();
+        // Each is written down at once: the memory that a thousand take side by side would stay with this process.
+        let (mut reply, mut count) = (List::new(), 0);
+        let mut add = |entry: Entry<ResourceStatus>| {
+            reply = entry.append_to(core::mem::take(&mut reply), count);
+            count += 1;
+        };
         let mut unproven = None;
         let Some(selected) = self.select(pass, conn, proof, names) else { return };
         for (resource, found) in selected {
             let Some((at, supervisor)) = found.and_then(|at| Some((at, self.resources.get(at)?))) else {
                 if proof.caller.is_local() {
-                    entries.push(Entry { resource, outcome: Err(ErrorCode::NoEntry.to_wire()) });
+                    add(Entry { resource, outcome: Err(ErrorCode::NoEntry.to_wire()) });
                 }
                 continue;
             };
@@ -115,24 +121,24 @@ impl Daemon {
                 // An original asks, and is answered as it expects.
                 (status.lines, status.detail) = (Vec::new(), None);
             }
-            entries.push(Entry { resource, outcome: Ok(status) });
+            add(Entry { resource, outcome: Ok(status) });
             if !proof.caller.is_local() {
                 self.on(pass, at, |supervisor, cx| supervisor.on_polled(cx));
             }
         }
         match unproven {
-            Some((resource, why)) if entries.is_empty() => {
+            Some((resource, why)) if count == 0 => {
                 pass.refused(&proof.caller, alloc::format!("status of {resource}: {why}"));
                 pass.reply(conn, StatusReply::Failed(ErrorCode::Authentication.to_wire()).encode());
             }
-            None if entries.is_empty() && !proof.caller.is_local() => {
+            None if count == 0 && !proof.caller.is_local() => {
                 pass.refused(
                     &proof.caller,
                     alloc::format!("status of {}: no such resource, or not its friend", names.join(" ")),
                 );
                 pass.close(conn);
             }
-            Some(_) | None => pass.reply(conn, Reply::Entries(entries).encode()),
+            Some(_) | None => pass.reply(conn, reply),
         }
     }
 

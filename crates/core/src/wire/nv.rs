@@ -3,16 +3,14 @@
 //! Decides which bytes are a list; never what the names mean. Padding is written as zeros and ignored when read: the
 //! original sends whatever its memory holds there. Everything else is exact: a list with one bad pair is no list.
 
-use alloc::borrow::ToOwned;
 use alloc::collections::BTreeMap;
 use alloc::format;
-use alloc::string::String;
 use alloc::vec::Vec;
 use core::ffi::CStr;
 
 use super::CONTROL_LIMIT;
 
-/// Names are short, and there are a dozen in each heartbeat: none takes an allocation.
+/// Names and most texts are short, and there are a dozen in each heartbeat: they take no allocation.
 type Name = compact_str::CompactString;
 /// A heartbeat, or the answer to one, has no more.
 const USUAL_PAIRS: usize = 16;
@@ -159,7 +157,7 @@ impl List {
     /// Appends a string.
     #[must_use]
     pub fn with_str(self, name: &str, text: &str) -> Self {
-        self.with(name, Value::Str(text.to_owned()))
+        self.with(name, Value::Str(text.into()))
     }
 
     /// Appends a pair. One that has no form on the wire (a name of more than 254 bytes, a NUL in a text, an empty
@@ -300,7 +298,7 @@ macro_rules! number_types {
                 $many(Vec<$int>),
             )*
             /// A text without NUL.
-            Str(String),
+            Str(Name),
         }
 
         impl Value {
@@ -520,7 +518,7 @@ mod tests {
     fn numbered_strings_are_found_wherever_they_stand_up_to_the_first_gap() {
         let texts = |names: &[&str]| {
             let list = names.iter().fold(List::new(), |list, name| list.with_str(name, name));
-            list.numbered("r").into_iter().map(ToOwned::to_owned).collect::<Vec<_>>()
+            list.numbered("r").into_iter().map(alloc::borrow::ToOwned::to_owned).collect::<Vec<_>>()
         };
         assert_eq!(texts(&["r1", "x", "r0", "r3", "r0"]), ["r0", "r1"]);
         assert_eq!(texts(&["r00", "r+0", "r99999999999999999999999", "r"]), [""; 0]);
@@ -567,7 +565,7 @@ mod tests {
             many(any::<u32>(), 1..9).prop_map(Value::U32s),
             many(any::<i64>(), 1..9).prop_map(Value::I64s),
             many(any::<u64>(), 1..9).prop_map(Value::U64s),
-            "[^\0]{0,40}".prop_map(Value::Str),
+            "[^\0]{0,40}".prop_map(|text| Value::Str(text.into())),
         ]
     }
 

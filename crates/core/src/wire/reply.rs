@@ -222,6 +222,17 @@ pub trait PerResource: Sized {
     fn decode(fields: Fields<'_>, i: usize) -> Result<Self, Lacks>;
 }
 
+impl<T: PerResource> Entry<T> {
+    /// Appends it as resource number `i`.
+    pub(crate) fn append_to(&self, list: List, i: usize) -> List {
+        let list = list.with_str(&format!("resource{i}"), &self.resource);
+        match &self.outcome {
+            Ok(known) => known.append_to(list, i),
+            Err(error) => list.with_i16(&format!("error{i}"), *error),
+        }
+    }
+}
+
 impl<T: PerResource> Reply<T> {
     /// The message in the original's order.
     pub fn encode(&self) -> List {
@@ -229,13 +240,7 @@ impl<T: PerResource> Reply<T> {
             Self::Entries(entries) => entries,
             Self::Failed(error) => return List::new().with_i16("error", *error),
         };
-        entries.iter().enumerate().fold(List::new(), |list, (i, entry)| {
-            let list = list.with_str(&format!("resource{i}"), &entry.resource);
-            match &entry.outcome {
-                Ok(known) => known.append_to(list, i),
-                Err(error) => list.with_i16(&format!("error{i}"), *error),
-            }
-        })
+        entries.iter().enumerate().fold(List::new(), |list, (i, entry)| entry.append_to(list, i))
     }
 
     /// Reads a reply, up to the first number that no resource has.
