@@ -130,6 +130,18 @@ pub(crate) fn about(control: &Path) -> Option<AboutReply> {
     converse(send(control, &Request::About, Some(ABOUT_TIME)), control, AboutReply::decode).ok()
 }
 
+/// The process of the daemon, as the system tells it: one of the last release does not say what it uses.
+#[cfg(target_os = "linux")]
+pub(crate) fn process_at(control: &Path) -> Option<u32> {
+    let daemon = rustix::net::sockopt::socket_peercred(UnixStream::connect(control).ok()?).ok()?;
+    u32::try_from(daemon.pid.as_raw_pid()).ok()
+}
+
+#[cfg(not(target_os = "linux"))]
+pub(crate) const fn process_at(_: &Path) -> Option<u32> {
+    None
+}
+
 /// What the daemon says of resources; for those who do without when there is none.
 pub(crate) fn status(control: &Path, names: &[String]) -> Result<Vec<Entry<ResourceStatus>>, String> {
     let request = Request::Status { resources: names.to_vec() };

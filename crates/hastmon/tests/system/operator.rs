@@ -458,6 +458,24 @@ fn start_by_hand(lab: &Lab, program: &Path) {
     assert_eq!(output.code, 0, "{output:?}");
 }
 
+/// The resource runs on `a`, which was started like that; its program.
+fn run_by_hand(lab: &Lab) -> std::path::PathBuf {
+    let program = lab.dir().join("hastmon");
+    fs::copy(lab::hastmon(), &program).unwrap();
+    start_by_hand(lab, &program);
+    lab.start("b");
+    lab.start("w");
+    lab.standard_roles();
+    lab.wait_status("a", "primary", "run");
+    program
+}
+
+fn install_another(program: &Path) {
+    let new = program.with_file_name("new");
+    fs::copy(lab::hastmon(), &new).unwrap();
+    fs::rename(&new, program).unwrap();
+}
+
 fn pid_in_file(lab: &Lab) -> Option<i32> {
     fs::read_to_string(lab.pidfile("a")).ok()?.trim().parse().ok()
 }
@@ -465,7 +483,7 @@ fn pid_in_file(lab: &Lab) -> Option<i32> {
 #[test]
 fn an_upgrade_is_refused_while_the_file_has_changes_that_a_restart_would_interrupt_the_service_for() {
     let lab = plan(&["a", "b", "w"]).set("secret", "\"the one that all of them have\"").loopback();
-    lab.run_standard();
+    install_another(&run_by_hand(&lab));
     let config = fs::read_to_string(lab.config()).unwrap();
     wait_for("a hears b", || lab.ctl("a", &["status", "--probe"]).code == 0);
     let script = lab.script("a").display().to_string();
@@ -485,19 +503,11 @@ fn an_upgrade_is_refused_while_the_file_has_changes_that_a_restart_would_interru
 #[test]
 fn a_daemon_without_a_service_manager_is_upgraded_under_what_runs() {
     let lab = plan(&["a", "b", "w"]).loopback();
-    let program = lab.dir().join("hastmon");
-    fs::copy(lab::hastmon(), &program).unwrap();
-    start_by_hand(&lab, &program);
-    lab.start("b");
-    lab.start("w");
-    lab.standard_roles();
-    lab.wait_status("a", "primary", "run");
+    let program = run_by_hand(&lab);
     let output = lab.ctl("a", &["upgrade"]);
     assert!(output.code == 0 && output.stdout.contains("in force here already"), "{output:?}");
     let before = pid_in_file(&lab).unwrap();
-    let new = lab.dir().join("new");
-    fs::copy(lab::hastmon(), &new).unwrap();
-    fs::rename(&new, &program).unwrap();
+    install_another(&program);
     let output = lab.ctl("a", &["upgrade"]);
     assert!(output.code == 0 && output.stdout.contains("all is as before"), "{output:?}");
     let after = pid_in_file(&lab).unwrap();

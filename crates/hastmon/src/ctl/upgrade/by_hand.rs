@@ -15,7 +15,7 @@ use hastmon_core::wire::reply::{AboutReply, Entry, ResourceStatus};
 use super::{Seen, VERSION, next, refuse, restart, service};
 use crate::cli::{self, DaemonArgs};
 use crate::config_file::quoted;
-use crate::ctl::client::{ControlError, about, print};
+use crate::ctl::client::{ControlError, about, print, process_at};
 use crate::ctl::leave;
 use crate::os::sysexits;
 use crate::store;
@@ -52,7 +52,7 @@ pub(super) fn in_force(control: &Path) -> Option<String> {
 /// Replaces the daemon, or says what to type.
 pub(super) fn replace(control: &Path, entries: &[Entry<ResourceStatus>], options: &str) -> Result<u8, ControlError> {
     let about = about(control);
-    let pid = about.as_ref().and_then(|about| store::used_by(Path::new(&about.statedir)));
+    let pid = about.as_ref().map_or_else(|| process_at(control), |about| store::used_by(Path::new(&about.statedir)));
     let Some(started) = pid.and_then(|pid| Started::find(pid).ok()) else {
         return refuse(sysexits::UNAVAILABLE, &unknown(pid, options, about.is_some_and(|about| about.leaves)));
     };
