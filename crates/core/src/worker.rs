@@ -440,8 +440,9 @@ impl Worker {
         let out = core::mem::take(&mut self.base.out);
         let mut actions = self.base.floods.hold_back(now, out, split, |_, event| Action::Event(event));
         let heartbeat = self.base.heartbeat();
-        if actions.iter().any(|action| matches!(action, Action::Tell(ToDaemon::Ask(_)))) {
-            // That is a word as well, and the answers change the report.
+        let is_kept = self.members.as_deref().is_some_and(Members::is_kept);
+        if !is_kept && actions.iter().any(|action| matches!(action, Action::Tell(ToDaemon::Ask(_)))) {
+            // That is a word as well, and the answers change the report: but not that of a lease without end.
             self.base.report_due = now + heartbeat / 2;
         }
         let report = self.report(now);

@@ -7,6 +7,7 @@ use alloc::vec::Vec;
 use super::{Context, Supervisor};
 use crate::daemon::action::Action;
 use crate::event::Event;
+use crate::fence::is_fenced_pair;
 use crate::lease::{FOR_EVER, Release};
 use crate::pause::{Flag, Pause, PauseRecord, Paused, TOO_LONG};
 use crate::time::Instant;
@@ -191,6 +192,18 @@ impl Supervisor {
         }
     }
 
+    /// That the other one of two hosts is turned off now, if it is among these. It may be booting after its maintenance.
+    fn fenced_after_pause(&self, missing: &[&String]) -> Option<String> {
+        let fence = &self.peers.fence;
+        let is_fenced = self.may_turn_off() && fence.off().is_none() && fence.unknown().is_none();
+        let other = missing.first().filter(|_| is_fenced && is_fenced_pair(&self.settings))?;
+        Some(alloc::format!(". The fence script TURNS {other} OFF now, unless it is heard before that has begun"))
+    }
+
+    const fn may_turn_off(&self) -> bool {
+        matches!(self.role, Role::Primary) || self.notices()
+    }
+
     /// How a pause, or its end, stands: in words for the operator, and whether there is nothing left to wait for. `is_last`: nobody waits any
     /// longer.
     pub(crate) fn pause_answer(&self, now: Instant, is_last: bool) -> Option<Result<String, String>> {
@@ -218,6 +231,7 @@ impl Supervisor {
             let next = absent.map_or(String::new(), |holder| {
                 alloc::format!(". {}", self.peers.pause().pause().holds_back(name, me, holder))
             });
+            let next = self.fenced_after_pause(&missing).unwrap_or(next);
             return (is_complete || is_last)
                 .then(|| Ok(alloc::format!("{name} is no longer paused on {}{unheard}{next}", list(&know))));
         }

@@ -47,6 +47,19 @@ fn of_two_hosts_the_loss_of_the_one_that_stands_by_interrupts_nothing() {
 }
 
 #[test]
+fn of_two_hosts_the_one_that_is_away_at_the_end_of_a_pause_is_turned_off_a_lease_later() {
+    for seed in 0..SEEDS {
+        let mut world = pair(seed);
+        world.apply(Fault::PauseResource(A, None));
+        world.run_for(BEAT * 5);
+        world.apply(Fault::PowerLoss(B));
+        world.run_for(BEAT * 8 + BEAT * u32::try_from(seed).unwrap() / 3);
+        world.apply(Fault::ResumeResource(A));
+        world.until(BEAT * 6, "b is turned off", |world| fenced(world) == [(A, B)]);
+    }
+}
+
+#[test]
 fn of_two_hosts_the_one_that_is_stopped_in_order_is_not_switched_off() {
     for seed in 0..SEEDS {
         let mut world = pair(seed);
