@@ -136,6 +136,7 @@ impl World {
                 replaces,
                 lease: None,
                 in_haste: false,
+                is_again: false,
                 is_one_of_many: true,
                 names: Names::default(),
             },

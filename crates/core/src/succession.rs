@@ -14,6 +14,7 @@ use crate::time::{Duration, Instant};
 use crate::timing::terms;
 use crate::types::Role;
 use crate::worker::assignment::Assignment;
+use crate::worker::report::Farewell;
 
 /// A primary waits for the next daemon for the length of its lease, but no less than this: a daemon needs some time to start on a busy machine, however
 /// short the heartbeats are.
@@ -53,6 +54,15 @@ pub struct Bequest {
     pub voters: u64,
 }
 
+/// What a worker has noted as running.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Left {
+    /// What has started it.
+    pub runs: Program,
+    /// That worker is still there, and stops it. If that works, nothing is left to do.
+    pub is_in_hand: bool,
+}
+
 /// What a daemon finds when it starts.
 #[derive(Clone, Debug, Default)]
 pub struct Found {
@@ -60,8 +70,8 @@ pub struct Found {
     pub pauses: Vec<PauseRecord>,
     /// The primaries that wait for it, by resource.
     pub waiting: BTreeMap<String, Waiting>,
-    /// What may run with no worker to look after it, by resource.
-    pub left: BTreeMap<String, Program>,
+    /// What may run with no worker that waits, by resource.
+    pub left: BTreeMap<String, Left>,
     /// The roles that the daemon before had when it left.
     pub roles: Roles,
     /// What names stood for, as the daemon before has found it.
@@ -73,7 +83,7 @@ pub struct Found {
 pub(crate) struct Earlier {
     pub(crate) pause: Option<PauseRecord>,
     pub(crate) waiting: Option<Waiting>,
-    pub(crate) left: Option<Program>,
+    pub(crate) left: Option<Left>,
     pub(crate) role: Option<Kept>,
 }
 
@@ -134,6 +144,15 @@ impl Assignment {
         part.keep_until = waiting.lease();
         part.promised = Some(waiting.budget);
         Succession::GoesOn
+    }
+
+    /// A worker of the daemon before was to stop what it ran, and has ended; `noted`: what it says may still run. This one does not begin where it was to
+    /// stop what has stopped, or would not find what has not.
+    pub fn why_not_begin(&self, noted: Option<Program>) -> Option<Farewell> {
+        match noted {
+            None => self.only_stops().then_some(Farewell::AsOrdered),
+            Some(runs) => (runs != self.resource.exec).then_some(Farewell::Found(runs)),
+        }
     }
 
     /// The worker before this one is gone. `was_killed`: it has not ended in order, and no daemon has seen that.

@@ -44,6 +44,7 @@ pub(crate) fn assignment(role: Role, settings: &str) -> Assignment {
         replaces: None,
         lease: None,
         in_haste: false,
+        is_again: false,
         is_one_of_many: true,
         names: Names::default(),
     }

@@ -140,13 +140,13 @@ impl Worker {
     /// In a frame of its own, and boxed: it is large, and a process keeps each page of stack that it has used once.
     #[inline(never)]
     fn of(now: Instant, assignment: Assignment) -> Box<Self> {
-        let Assignment { node, resource, role, changed_from, replaces, lease, in_haste, is_one_of_many, names: _ } =
-            assignment;
-        let mut guardian = Guardian::new(&resource);
-        if in_haste && lease.is_none() {
-            // For what one that died has left running, under a lease that nobody renews.
+        let mut guardian = Guardian::new(&assignment.resource);
+        if assignment.only_stops() {
+            // Nobody renews the lease of that.
             guardian.hurry();
         }
+        let Assignment { node, resource, role, changed_from, replaces, lease, is_again, is_one_of_many, .. } =
+            assignment;
         let mut base = Base {
             resource,
             state: State::Unknown,
@@ -171,6 +171,7 @@ impl Worker {
             secures_until: None,
             // A watchdog stops nothing: it would wait for ever to have done so.
             must_stop: role != Role::Watchdog && lease.as_ref().is_some_and(|part| part.must_stop),
+            is_again,
             next_link: 1,
             reported: None,
             report_due: now,

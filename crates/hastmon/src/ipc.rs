@@ -76,6 +76,8 @@ pub(crate) struct Setup {
     pub(crate) manner: Manner,
     /// Locked by the worker while it lives, so that no two workers of a resource act on this node, even of different daemons.
     pub(crate) lock: std::path::PathBuf,
+    /// A worker of the daemon before had something running. Its note says, when it has ended, whether it could stop that.
+    pub(crate) reads_note: bool,
     /// Run before everything that is not realtime, and never swapped out; the scripts are not.
     pub(crate) realtime: bool,
 }

@@ -1,10 +1,9 @@
 //! The note of what may run ([`hastmon_core::leftover`]), beside the lock of its worker.
 
-use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use hastmon_core::config::{Program, Resource};
+use hastmon_core::config::Resource;
 use hastmon_core::leftover::Leftover;
 
 use crate::file_name::beside;
@@ -27,24 +26,24 @@ pub(crate) fn remove(lock: &Path) {
     note::remove(&path_beside(lock));
 }
 
-/// What is noted beside these locks and has no worker, by resource. What is not `configured` any more is found once: later its script may stop what runs
-/// under another name.
+/// What is noted beside these locks, with each lock, and whether a worker still holds that. What has no worker and is not `configured` any more is found
+/// once: later its script may stop what runs under another name.
 pub(crate) fn find(
     locks: impl Iterator<Item = PathBuf>,
     configured: impl Fn(&str) -> bool,
-) -> BTreeMap<String, Program> {
-    let mut found = BTreeMap::new();
-    for lock in locks.filter(|lock| Pidfile::found(lock).is_none_or(|found| !found.is_held)) {
-        let left = usable(&lock);
-        if left.as_ref().is_none_or(|left| !configured(&left.resource)) {
+) -> impl Iterator<Item = (PathBuf, Leftover, bool)> {
+    locks.filter_map(move |lock| {
+        let is_held = Pidfile::found(&lock).is_some_and(|found| found.is_held);
+        let left = read(&lock);
+        if !is_held && left.as_ref().is_none_or(|left| !configured(&left.resource)) {
             remove(&lock);
         }
-        found.extend(left.map(|left| (left.resource, left.runs)));
-    }
-    found
+        Some((lock, left?, is_held))
+    })
 }
 
-fn usable(lock: &Path) -> Option<Leftover> {
+/// What is noted, as far as it can still be stopped.
+pub(crate) fn read(lock: &Path) -> Option<Leftover> {
     let left = Leftover::from_text(&note::read(&path_beside(lock))?.0)?;
     let gone: Vec<String> = left.runs.scripts().filter(|path| !Path::new(path).exists()).map(str::to_owned).collect();
     for path in &gone {
@@ -58,6 +57,8 @@ mod tests {
     use std::fs;
     use std::os::unix::fs::PermissionsExt as _;
 
+    use hastmon_core::config::Program;
+
     use super::*;
 
     fn noted(directory: &Path, script: &str) -> PathBuf {
@@ -70,23 +71,24 @@ mod tests {
     }
 
     #[test]
-    fn a_note_counts_only_without_a_worker_and_if_nobody_else_could_write_it() {
+    fn a_note_counts_only_if_nobody_else_could_write_it_and_stays_with_its_worker() {
         let directory = tempfile::tempdir().unwrap();
         let lock = noted(directory.path(), "/bin/sh");
-        let found = || find([lock.clone()].into_iter(), |_| true);
-        assert_eq!(found(), [("web".to_string(), Program::Script("/bin/sh".into()))].into());
+        let found = |configured| find([lock.clone()].into_iter(), |_| configured).next();
+        let left = Leftover { resource: "web".to_string(), runs: Program::Script("/bin/sh".into()) };
         let held = Pidfile::acquire(&lock).unwrap();
-        assert!(found().is_empty());
+        assert_eq!(found(false), Some((lock.clone(), left.clone(), true)));
         held.remove().unwrap();
+        assert_eq!(found(true), Some((lock.clone(), left, false)));
         fs::set_permissions(path_beside(&lock), fs::Permissions::from_mode(0o666)).unwrap();
-        assert!(found().is_empty());
+        assert_eq!(found(true), None);
     }
 
     #[test]
     fn the_note_of_a_script_that_is_gone_is_forgotten() {
         let directory = tempfile::tempdir().unwrap();
         let lock = noted(directory.path(), "/no/such/script");
-        assert!(find([lock.clone()].into_iter(), |_| true).is_empty());
+        assert_eq!(find([lock.clone()].into_iter(), |_| true).count(), 0);
         assert!(!path_beside(&lock).exists());
     }
 
@@ -94,6 +96,6 @@ mod tests {
     fn what_has_left_the_file_is_found_once() {
         let directory = tempfile::tempdir().unwrap();
         let lock = noted(directory.path(), "/bin/sh");
-        assert_eq!([(); 2].map(|()| find([lock.clone()].into_iter(), |_| false).len()), [1, 0]);
+        assert_eq!([(); 2].map(|()| find([lock.clone()].into_iter(), |_| false).count()), [1, 0]);
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use hastmon_core::daemon::WorkerId;
 use hastmon_core::orphan::{Treatment, treatment};
 use hastmon_core::succession::Succession;
-use hastmon_core::worker::{Assignment, ToDaemon};
+use hastmon_core::worker::{Assignment, Farewell, ToDaemon};
 
 use crate::agenda::Time;
 use crate::kernel::ids::{HostId, Pid};
@@ -31,12 +31,12 @@ pub(crate) struct Beginner {
 }
 
 /// What follows for a beginner.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Next {
     Waits,
     Begins,
     /// It is not needed any more.
-    Ends,
+    Ends(Farewell),
 }
 
 impl Beginner {
@@ -64,6 +64,11 @@ impl Beginner {
                 }
                 self.end(ToWorker::Order(last))
             }
+            // It does not listen any more.
+            Happening::ToWorker(gone @ ToWorker::Gone) if !self.unheard.is_empty() => {
+                self.unheard.push(Happening::ToWorker(gone));
+                Next::Waits
+            }
             Happening::ToWorker(ToWorker::Gone) => self.end(ToWorker::Gone),
             // On connections that are on their way to it.
             Happening::Readable(_) | Happening::Closed(_) => Next::Waits,
@@ -73,8 +78,9 @@ impl Beginner {
 
     /// It is not needed any more; but what it has taken over it ends first.
     fn end(&mut self, why: ToWorker) -> Next {
-        if !self.has_taken_over {
-            return Next::Ends;
+        let stops = self.assignment.only_stops() && matches!(why, ToWorker::Order(_));
+        if !self.has_taken_over && !stops {
+            return Next::Ends(Farewell::AsOrdered);
         }
         self.unheard.push(Happening::ToWorker(why));
         Next::Waits
@@ -97,6 +103,12 @@ impl Beginner {
             return Next::Waits;
         }
         let (clock, host) = (kernel.clock(self.host), kernel.host_mut(self.host));
+        if std::mem::take(&mut host.is_note_read)
+            && !self.has_taken_over
+            && let Some(farewell) = self.assignment.why_not_begin(host.noted.clone())
+        {
+            return Next::Ends(farewell);
+        }
         self.assignment.follow(clock, std::mem::take(&mut host.is_lock_left), host.bequest.take());
         let orphans = kernel.scripts_of_others(self.host, self.pid);
         let since = *self.ends_since.get_or_insert(now);

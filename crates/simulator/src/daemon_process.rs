@@ -7,7 +7,7 @@ use std::time::Duration;
 use hastmon_core::daemon::{Action, Caller, Checked, ConnId, Daemon, Input, PeerProtocol, TrunkId, WorkerId};
 use hastmon_core::hooks::{Call, Exit, Hook};
 use hastmon_core::lease::record::NotFound;
-use hastmon_core::succession::Found;
+use hastmon_core::succession::{Found, Left};
 use hastmon_core::supervisor::WorkerExit;
 use hastmon_core::wire::frame::Version;
 use hastmon_core::wire::nv::List;
@@ -73,8 +73,12 @@ impl DaemonProcess {
         let (peers, seed) =
             if kernel.lease { (PeerProtocol::Lease, kernel.rng.next()) } else { (PeerProtocol::Legacy, 1) };
         let Host { waiting, noted, lock, .. } = kernel.host(host);
+        let is_in_hand = lock.is_some();
+        let left = noted.iter().filter(|_| waiting.is_none()).map(|runs| Left { runs: runs.clone(), is_in_hand });
+        let left = left.map(|left| (RESOURCE.to_string(), left)).collect();
         let waiting = waiting.iter().map(|waiting| (RESOURCE.to_string(), waiting.clone())).collect();
-        let left = noted.iter().filter(|_| lock.is_none()).map(|runs| (RESOURCE.to_string(), runs.clone())).collect();
+        let is_note_read = is_in_hand && noted.is_some();
+        kernel.host_mut(host).is_note_read = is_note_read;
         let found = Found { pauses: kernel.pauses_found(host), waiting, left, ..Found::default() };
         let (core, actions) = Daemon::with_found(kernel.clock(host), config, peers, seed, found);
         let mut process = Self {

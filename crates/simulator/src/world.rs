@@ -9,7 +9,6 @@ use hastmon_core::types::Role;
 use hastmon_core::wire::detail::Detail;
 use hastmon_core::wire::reply::StatusReply;
 use hastmon_core::wire::request::Request;
-use hastmon_core::worker::Farewell;
 
 use crate::agenda::Time;
 use crate::beginner::{Beginner, Next};
@@ -204,7 +203,7 @@ impl World {
     fn begin_or_end(&mut self, pid: Pid, next: Next) {
         match next {
             Next::Waits => {}
-            Next::Ends => self.end(pid, WorkerExit::Farewell(Farewell::AsOrdered)),
+            Next::Ends(farewell) => self.end(pid, WorkerExit::Farewell(farewell)),
             Next::Begins => {
                 let Some(Process::Beginner(beginner)) = self.processes.remove(&pid) else { return };
                 let Beginner { host, daemon, id, assignment, unheard, .. } = *beginner;

@@ -45,6 +45,7 @@ pub(crate) fn worker(data: &[u8]) {
         replaces: None,
         lease: Some(lease),
         in_haste: true,
+        is_again: false,
         is_one_of_many: true,
         names: Names::default(),
     };

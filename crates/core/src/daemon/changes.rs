@@ -131,11 +131,12 @@ impl Daemon {
         let runs_on = self.resources.iter().any(Supervisor::has_run_on);
         let mut forgotten = Vec::new();
         for (resource, Earlier { pause, left, .. }) in core::mem::take(&mut self.earlier) {
-            match (pause, left) {
+            let is_spared = runs_on && left.as_ref().is_some_and(|left| !left.is_in_hand);
+            match (pause, left.map(|left| left.runs)) {
                 (Some(record), left) if record.kept && record.pause.paused.is_some() => {
-                    forgotten.push(PauseRecord { runs: record.runs.or(left.filter(|_| !runs_on)), ..record });
+                    forgotten.push(PauseRecord { runs: record.runs.or(left.filter(|_| !is_spared)), ..record });
                 }
-                (_, Some(left)) if runs_on => {
+                (_, Some(left)) if is_spared => {
                     pass.out.push(Action::Event(Some(resource), Event::LeftBehind { runs: left.to_string() }));
                 }
                 (_, runs @ Some(_)) => forgotten.push(PauseRecord { runs, ..PauseRecord::none(resource) }),

@@ -20,6 +20,8 @@ const RESTARTS_PER_HEARTBEAT: u32 = 4;
 /// One that ends at once, again and again, is tried after pauses that grow up to this one: what it lacks (memory, descriptors) is missing for a
 /// while, and each end is told.
 const LONGEST_RESTART_PAUSE: Duration = Duration::from_secs(30);
+/// A `stop` that fails again and again is tried after pauses that grow up to this one: the resource may run twice meanwhile.
+const LONGEST_STOP_PAUSE: Duration = Duration::from_secs(8);
 /// The exit code of a worker that asks to be started again (sysexits: EX_TEMPFAIL).
 const TEMPORARY_FAILURE: i32 = 75;
 
@@ -47,6 +49,8 @@ pub(super) struct Ends {
     pub(super) gave_up_over: Vec<Failure>,
     /// The last worker died, or could not stop what it had in hand, and that may still run: the script that can stop it.
     pub(super) left_running: Option<Program>,
+    /// How many workers in a row have said that they could not.
+    pub(super) stops_in_vain: u32,
     /// Workers that were started for that since the resource is to leave.
     pub(super) last_workers: u32,
     /// The resource may run here without a right to: a `stop` has failed, or a primary has died that was to stop it or that had no kept votes. Until it
@@ -86,7 +90,7 @@ impl Supervisor {
             if matches!(exit, WorkerExit::Farewell(_)) {
                 // It has said itself that the resource may still run.
                 (self.ends.gave_up_over, self.ends.last_workers) = (failures, 0);
-                self.worker = Process::Pausing(cx.now + self.settings.heartbeat_interval.max(RESTART_PAUSE));
+                self.worker = Process::Pausing(cx.now + self.pause_before_next_stop());
             } else {
                 self.restart_worker(cx, "died before its resource was stopped".to_string());
             }
@@ -119,6 +123,7 @@ impl Supervisor {
     ) {
         match exit {
             WorkerExit::Farewell(Farewell::AsOrdered) if self.role == Role::Init => {}
+            WorkerExit::Farewell(Farewell::Found(_)) => self.start_worker(cx),
             WorkerExit::Farewell(Farewell::GaveUp(why)) => {
                 self.ends.gave_up_over = failures;
                 self.on_gave_up(cx, why);
@@ -171,6 +176,13 @@ impl Supervisor {
         }
     }
 
+    /// Each round takes ten lines of the log, and a script may be broken for hours.
+    fn pause_before_next_stop(&self) -> Duration {
+        let first = self.settings.heartbeat_interval.max(RESTART_PAUSE);
+        let doubled = 2_u32.saturating_pow(self.ends.stops_in_vain.saturating_sub(1));
+        first.saturating_mul(doubled).min(LONGEST_STOP_PAUSE.max(first))
+    }
+
     fn on_gave_up(&mut self, cx: &mut Context<'_>, why: GiveUp) {
         if matches!(why, GiveUp::StartsFailed(_) | GiveUp::EndsOften { .. } | GiveUp::ScriptFails(_)) {
             self.hold_off_until = Some(cx.now + self.settings.complaint_interval);
@@ -194,10 +206,14 @@ impl Supervisor {
             Role::Init | Role::Watchdog => false,
         };
         match exit {
+            WorkerExit::Farewell(Farewell::Found(runs)) => {
+                (self.ends.left_running, self.ends.must_stop) = (Some(runs.clone()), true);
+            }
             WorkerExit::Farewell(_) => {
                 self.mind_exchange();
                 let is_left = had_it_in_hand && stop_failed && nobody_follows;
                 self.ends.left_running = is_left.then(|| self.latest.exec.clone());
+                self.ends.stops_in_vain = if is_left { self.ends.stops_in_vain.saturating_add(1) } else { 0 };
             }
             WorkerExit::NotStarted(_) => self.told = self.told_before,
             // It is paused, and a daemon will find it.

@@ -69,6 +69,10 @@ fn complain(bench: &mut DaemonBench, conn: ConnId, released: bool) {
     bench.said(conn, &Said::Complaint { released });
 }
 
+fn noted(script: &str) -> crate::succession::Left {
+    crate::succession::Left { runs: script.into(), is_in_hand: false }
+}
+
 #[test]
 fn who_only_stops_what_was_left_running_knows_that_a_lease_is_running_out() {
     let mut bench = of(Role::Primary, "", "");
@@ -337,7 +341,7 @@ fn a_worker_that_runs_hears_that_a_reload_makes_it_one_of_many_and_of_few_again(
 fn finds(left: &str, role_on_start: &str) -> DaemonBench {
     let config = lease_config(&["b", "c"], "", &alloc::format!("exec /new role_on_start {role_on_start}"));
     let mut bench = DaemonBench::without_record(config.clone());
-    let found = Found { left: [(RESOURCE.to_string(), left.into())].into(), ..Found::default() };
+    let found = Found { left: [(RESOURCE.to_string(), noted(left))].into(), ..Found::default() };
     (bench.daemon, bench.actions) = Daemon::with_found(bench.now, config, PeerProtocol::Lease, 1, found);
     bench
 }
@@ -368,7 +372,7 @@ fn a_script_of_before_is_called_with_kill_only_if_its_own_file_has_said_that_it_
     let knows_kill = |bench: &DaemonBench| bench.started().last().unwrap().1.resource.kill_timeout.is_some();
     let mut bench = DaemonBench::without_record(config("exec /new"));
     for name in [RESOURCE, "removed"] {
-        let found = Found { left: [(name.to_string(), "/old".into())].into(), ..Found::default() };
+        let found = Found { left: [(name.to_string(), noted("/old"))].into(), ..Found::default() };
         (bench.daemon, bench.actions) =
             Daemon::with_found(bench.now, config("exec /new kill_timeout 1"), PeerProtocol::Lease, 1, found);
         let old = bench.started().into_iter().find(|(_, of)| of.resource.exec == "/old".into()).unwrap();
@@ -395,7 +399,7 @@ fn what_has_left_the_file_is_not_stopped_beside_what_has_run_on_and_may_be_the_s
         program: "/r".into(),
         counts: Default::default(),
     };
-    let (left, waiting) = ([("renamed".to_string(), "/r".into())].into(), [(RESOURCE.to_string(), waiting)].into());
+    let (left, waiting) = ([("renamed".to_string(), noted("/r"))].into(), [(RESOURCE.to_string(), waiting)].into());
     (bench.daemon, bench.actions) =
         Daemon::with_found(bench.now, config, PeerProtocol::Lease, 1, Found { left, waiting, ..Found::default() });
     assert!(bench.told().iter().any(|event| matches!(event, Event::LeftBehind { .. })));

@@ -137,8 +137,18 @@ impl Supervisor {
         let node = self.peers.me().to_string();
         let is_one_of_many = cx.common.has_many();
         self.latest.is_one_of_many = is_one_of_many;
-        let assignment =
-            Assignment { node, resource, role, changed_from, replaces, lease, in_haste, is_one_of_many, names };
+        let assignment = Assignment {
+            node,
+            resource,
+            role,
+            changed_from,
+            replaces,
+            lease,
+            in_haste,
+            is_again: false,
+            is_one_of_many,
+            names,
+        };
         cx.out.push(Action::StartWorker { id, assignment: Box::new(assignment) });
     }
 
@@ -166,6 +176,7 @@ impl Supervisor {
             replaces: None,
             lease: None,
             in_haste: !self.is_legacy(),
+            is_again: self.ends.stops_in_vain > 0,
             is_one_of_many: false,
             // It calls nobody.
             names: Names::default(),

@@ -27,6 +27,11 @@ impl Supervisor {
         self.role == Role::Primary && self.report.as_ref().is_some_and(|report| report.state == State::Run)
     }
 
+    /// Whether a `stop` has failed here, and the resource has not been seen stopped since.
+    pub(crate) fn may_still_run(&self) -> bool {
+        self.is_left_running() || self.report().is_some_and(|report| report.state == State::Failed)
+    }
+
     /// Whether the worker holds the lease, by votes or by the word of an operator.
     pub fn holds_lease(&self, now: Instant) -> bool {
         let lease = self.report.as_ref().and_then(|report| report.lease.as_ref());

@@ -20,8 +20,8 @@ impl Supervisor {
     /// Takes up what was known before the start: a pause, as long as it lasts, with the role of that time; and what runs, with the primary that waits, or
     /// without one.
     pub(crate) fn take_up(&mut self, cx: &mut Context<'_>, earlier: Earlier) {
-        let Earlier { pause: found, waiting, mut left, role } =
-            if self.is_legacy() { Earlier::default() } else { earlier };
+        let Earlier { pause: found, waiting, left, role } = if self.is_legacy() { Earlier::default() } else { earlier };
+        let mut left = left.map(|left| left.runs);
         let in_file = self.settings.role_on_start;
         let mut role = role
             .and_then(|kept| kept.beside(in_file))

@@ -20,6 +20,9 @@ use crate::worker::report::LeaseReport;
 /// How the reason begins why a node holds off that could not start it.
 pub(crate) const STARTS_HAVE_FAILED: &str = "its starts have failed";
 
+/// What the others are told of a `stop` that has failed: one of them may run the resource beside it.
+const NOT_STOPPED: &str = "stop has failed, it may still run there";
+
 /// What a secondary would do if the primary failed now.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Standby {
@@ -65,7 +68,8 @@ impl Standby {
 /// What the other nodes are told of this one.
 pub(crate) fn unfit(now: Instant, supervisor: &Supervisor) -> Unfit {
     let script = supervisor.report().into_iter().flat_map(|report| &report.failures);
-    let troubles: Vec<&str> = supervisor.troubles_of_parts(now).collect();
+    let not_stopped = supervisor.may_still_run().then_some(NOT_STOPPED);
+    let troubles: Vec<&str> = not_stopped.into_iter().chain(supervisor.troubles_of_parts(now)).collect();
     Unfit {
         vote: supervisor.peers().why_no_vote(now, true),
         takeover: standby(now, supervisor).and_then(Standby::told),

@@ -107,14 +107,19 @@ pub(crate) fn explain(
         Role::Primary => subject.why_primary(),
         Role::Secondary | Role::Watchdog => subject.why_elsewhere(),
     };
+    if supervisor.is_left_running() && supervisor.is_leaving() {
+        return Explanation { why, script: subject.script(), ..Explanation::default() };
+    }
     let failed = crate::told::status::failed_starts(now, supervisor, &subject.detail);
     why.splice(..0, failed.iter().map(|failed| format!("It cannot be started {failed}.")));
     why.extend(supervisor.role_since().map(|(since, reason)| {
         let time = TimeOfDay(unix_now_s.saturating_sub(now.since(*since).as_secs()));
         format!("{} became {} at {time}: {reason}.", subject.me(), supervisor.role())
     }));
-    why.extend(supervisor.worker_is(now).map(|what| format!("On {}: {what}.", subject.me())));
-    why.extend(subject.detail.around.iter().map(|around| format!("Though it runs, not all is well: {around}.")));
+    let worker_is = supervisor.worker_is(now).filter(|_| !supervisor.is_left_running());
+    why.extend(worker_is.map(|what| format!("On {}: {what}.", subject.me())));
+    let though = if subject.detail.runs_on.is_some() { "Though it runs, not" } else { "Not" };
+    why.extend(subject.detail.around.iter().map(|around| format!("{though} all is well: {around}.")));
     why.extend(subject.silent());
     let mut change = match supervisor.role() {
         Role::Init => subject.change_init(),

@@ -221,7 +221,7 @@ fn not_fenced(supervisor: &Supervisor) -> Option<String> {
 
 /// What follows from a `stop` that has failed here.
 fn not_stopped(supervisor: &Supervisor) -> Option<String> {
-    if supervisor.is_left_running() || supervisor.report().is_some_and(|report| report.state == State::Failed) {
+    if supervisor.may_still_run() {
         return Some(format!("{STOP_HAS_FAILED}, it may still run here"));
     }
     let is_old = "so this node goes on with the script or parts of before: mend that, and type hastmonctl reload again";

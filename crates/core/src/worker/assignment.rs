@@ -31,6 +31,8 @@ pub struct Assignment {
     pub lease: Option<LeasePart>,
     /// What may run must be stopped before a lease is over, whether this worker has a part in it or only stops what another has left running.
     pub in_haste: bool,
+    /// It tries a `stop` again of which the administrator knows that it fails.
+    pub is_again: bool,
     /// The node has so many resources that their scripts could be what keeps it busy.
     pub is_one_of_many: bool,
     /// What the names of the other nodes stand for, as far as that is known: a lease does not wait for a name service.
@@ -43,6 +45,12 @@ impl Assignment {
     pub fn is_urgent(&self) -> bool {
         let must_stop = self.lease.as_ref().map_or(self.in_haste, |part| part.keep_until.is_some() || part.must_stop);
         self.role == Role::Primary || must_stop
+    }
+
+    /// Whether it is to stop what another worker has left running under a lease, and to do nothing else.
+    #[must_use]
+    pub const fn only_stops(&self) -> bool {
+        self.in_haste && self.lease.is_none()
     }
 
     /// An order for a worker that has not begun, because another one of this resource still runs on this node; false: it shall not begin at all.

@@ -61,6 +61,8 @@ pub(crate) struct Base {
     pub(super) secures_until: Option<Instant>,
     /// A `stop` has failed or was never carried out, so the pause does not count.
     pub(crate) must_stop: bool,
+    /// That a `stop` has failed is known already.
+    pub(super) is_again: bool,
     pub(super) next_link: u64,
     pub(super) reported: Option<Report>,
     /// The next report is due even if it says nothing new: it is the worker's sign of life.

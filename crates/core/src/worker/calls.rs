@@ -122,7 +122,9 @@ impl Base {
         if !is_news {
             return;
         }
-        self.event(Event::MayStillRun);
+        if !self.is_again {
+            self.event(Event::MayStillRun);
+        }
         match self.resource.on_stop_failure {
             StopFailure::Log => {}
             StopFailure::Fence => {

@@ -5,6 +5,7 @@ use alloc::vec::Vec;
 
 use serde::{Deserialize, Serialize};
 
+use crate::config::Program;
 use crate::event::GiveUp;
 use crate::failures::Failure;
 use crate::fence::Testimony;
@@ -125,4 +126,6 @@ pub enum Farewell {
     GaveUp(GiveUp),
     /// It has stopped the resource for this node to start it.
     HandedOver(String),
+    /// It has not begun: the worker before it could not stop what this other script has started.
+    Found(Program),
 }

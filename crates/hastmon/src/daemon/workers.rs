@@ -12,7 +12,7 @@ use hastmon_core::config::{Address, Config, Resource};
 use hastmon_core::daemon::{Input, WorkerId};
 use hastmon_core::hooks::Exit;
 use hastmon_core::rest::Carried;
-use hastmon_core::succession::{Succession, Waiting};
+use hastmon_core::succession::{Left, Succession, Waiting};
 use hastmon_core::supervisor::WorkerExit;
 use hastmon_core::time::Instant;
 use hastmon_core::types::Role;
@@ -54,6 +54,8 @@ pub(super) struct Workers {
     manner: Manner,
     pidfile: PathBuf,
     forks: Rc<Forks>,
+    /// The locks of workers of the daemon before that had something running, until the next worker is started.
+    in_hand: BTreeSet<PathBuf>,
     /// This process was started with `realtime on`; each worker begins with that itself.
     pub(super) realtime: bool,
 }
@@ -87,6 +89,7 @@ impl Workers {
             feeder: None,
             manner,
             pidfile,
+            in_hand: BTreeSet::new(),
             forks: Rc::new(Forks::new(starter, again, realtime)),
             realtime,
         }
@@ -136,10 +139,15 @@ impl Workers {
     }
 
     /// What the workers of the daemon before this one have left.
-    pub(super) async fn find(&self, config: &Config, found: &mut hastmon_core::succession::Found) {
+    pub(super) async fn find(&mut self, config: &Config, found: &mut hastmon_core::succession::Found) {
         let locks = locks_beside(&self.pidfile);
         found.waiting = self.find_waiting(config, &locks).await;
-        found.left = leftover::find(locks.into_iter(), |name| config.resource(name).is_some());
+        for (lock, left, is_held) in leftover::find(locks.into_iter(), |name| config.resource(name).is_some()) {
+            self.in_hand.extend(is_held.then_some(lock));
+            if !found.waiting.contains_key(&left.resource) {
+                found.left.insert(left.resource, Left { runs: left.runs, is_in_hand: is_held });
+            }
+        }
     }
 
     /// The primaries that the daemon before this one has left, and that wait. Those whose resource has left the file are told to stop it: it may
@@ -195,6 +203,7 @@ impl Workers {
             feeder: self.feeder.clone(),
             manner: self.manner,
             lock: lock.clone(),
+            reads_note: self.in_hand.remove(&lock),
             realtime: self.realtime,
         };
         let (orders, unsent) = outbox(MAX_ORDERS + MAX_DUE_ORDERS);

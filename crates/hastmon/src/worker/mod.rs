@@ -26,7 +26,7 @@ use hastmon_core::config::{MAX_NODES, MAX_WAYS};
 use hastmon_core::hooks::Hook;
 use hastmon_core::succession::{Succession, Waiting};
 use hastmon_core::ways::Report;
-use hastmon_core::worker::{Action, Assignment, Farewell, Input, Order, OriginalInput, Worker};
+use hastmon_core::worker::{Action, Assignment, Input, Order, OriginalInput, Worker};
 use rustix::process::Signal;
 use tokio::runtime::Runtime;
 use tokio::sync::mpsc;
@@ -126,9 +126,12 @@ async fn begin(daemon: OwnedFd) -> io::Result<Option<Box<Life>>> {
     let Some((ToWorker::Setup(mut setup), mut timer)) = channel.receive().await? else { return Ok(None) };
     setup.manner.adopt()?;
     let starter = if setup.realtime { Some(begin_realtime()?) } else { None };
-    let Some((held, last_order)) = wait_for_predecessor(&channel, &mut setup).await else {
-        let _ = channel.try_send(&[FromWorker::Farewell(Farewell::AsOrdered)]);
-        return Ok(None);
+    let (held, last_order) = match wait_for_predecessor(&channel, &mut setup).await {
+        Ok(found) => found,
+        Err(farewell) => {
+            let _ = channel.try_send(&[FromWorker::Farewell(farewell)]);
+            return Ok(None);
+        }
     };
     // Without the lock the note would be another worker's.
     let notebook = held.as_ref().and_then(|_| open_notebook(&setup.lock, &setup.assignment.resource.name)).map(Rc::new);

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use hastmon_core::succession::Succession;
-use hastmon_core::worker::{Order, ToDaemon};
+use hastmon_core::worker::{Farewell, Order, ToDaemon};
 
 use crate::ipc::{Channel, FromWorker, Setup, ToWorker};
 use crate::os::clock;
 use crate::os::pidfile::{Pidfile, PidfileError};
-use crate::succession;
+use crate::{leftover, succession};
 
 /// A worker that waits for its predecessor to end looks so often.
 const LOCK_RETRY: Duration = Duration::from_millis(50);
@@ -16,13 +16,13 @@ const LOCK_RETRY: Duration = Duration::from_millis(50);
 const TELL_AGAIN: Duration = Duration::from_secs(60);
 
 /// A worker whose daemon was killed waits for its successor, or stops its resource before it ends. Its successor waits for that, and says so when
-/// it lasts; `None` when it is told to end meanwhile. Once it has said that what runs goes on, that is its own business: it begins, and then hears the
+/// it lasts; an error is its farewell, when it does not begin. Once it has said that what runs goes on, that is its own business: it begins, and then hears the
 /// order to end. The lock keeps other workers of the resource from acting on this node; where it cannot be had (on a read-only or full disk, say) it is
 /// better to go on without than not at all.
 pub(super) async fn wait_for_predecessor(
     channel: &Channel,
     setup: &mut Setup,
-) -> Option<(Option<Pidfile>, Option<Order>)> {
+) -> Result<(Option<Pidfile>, Option<Order>), Farewell> {
     let mut told = None;
     let (mut has_taken_over, mut is_alone, mut last_order) = (false, false, None);
     for number in 0.. {
@@ -30,8 +30,15 @@ pub(super) async fn wait_for_predecessor(
         let is_left = setup.lock.exists();
         match Pidfile::acquire(&setup.lock) {
             Ok(lock) => {
+                let noted = || leftover::read(&setup.lock).map(|left| left.runs);
+                let reads_note = setup.reads_note && !has_taken_over;
+                if let Some(farewell) = reads_note.then(|| setup.assignment.why_not_begin(noted())).flatten() {
+                    // One that stays says that this worker was killed, which costs a `stop`.
+                    let _ = lock.remove();
+                    return Err(farewell);
+                }
                 setup.assignment.follow(clock::now(), is_left, succession::inherit(&setup.lock));
-                return Some((Some(lock), last_order));
+                return Ok((Some(lock), last_order));
             }
             Err(PidfileError::Held { pid, .. }) => {
                 if let Some(waiting) = succession::read(&setup.lock) {
@@ -55,7 +62,7 @@ pub(super) async fn wait_for_predecessor(
             }
             Err(error) => {
                 ::log::warn!(target: &setup.assignment.resource.name, "going on without a lock against a second worker: {error}");
-                return Some((None, last_order));
+                return Ok((None, last_order));
             }
         }
         if is_alone || last_order.is_some() {
@@ -76,13 +83,13 @@ pub(super) async fn wait_for_predecessor(
             Ok(Ok(Some((ToWorker::Order(order), _)))) => {
                 let last = order.clone();
                 if !setup.assignment.hear(order) {
-                    last_order = has_taken_over.then_some(last);
-                    last_order.as_ref()?;
+                    last_order = (has_taken_over || setup.assignment.only_stops()).then_some(last);
+                    last_order.as_ref().ok_or(Farewell::AsOrdered)?;
                 }
             }
             Ok(Ok(None | Some((ToWorker::Setup(_), _))) | Err(_)) if has_taken_over => is_alone = true,
-            Ok(Ok(None | Some((ToWorker::Setup(_), _))) | Err(_)) => return None,
+            Ok(Ok(None | Some((ToWorker::Setup(_), _))) | Err(_)) => break,
         }
     }
-    None
+    Err(Farewell::AsOrdered)
 }

@@ -294,3 +294,81 @@ fn a_standby_has_its_role_after_a_restart_and_that_of_the_file_after_a_stop() {
     lab.start("b");
     assert_eq!(lab.res("b").role, "init");
 }
+
+/// The worker of before is still at a `stop` that fails when the next daemon begins.
+fn is_stopped_after_a_restart_in_the_midst_of_its_stop(order: impl FnOnce(&Lab)) -> Lab {
+    let lab = Plan::new(&["a"])
+        .lease()
+        .set("lease", "10")
+        .set("stop_timeout", "10")
+        .resources(["res", "other"].map(str::to_owned))
+        .loopback();
+    lab.start("a");
+    lab.ctl("a", &["role", "primary", "res"]);
+    wait_for("it runs", || lab.res("a").state.as_deref() == Some("run"));
+    let slow = lab.node_dir("a").join("slow");
+    fs::write(&slow, "").unwrap();
+    lab.before("a", "stop", "log refused; while [ -e $dir/slow ]; do sleep 0.05; done; exit 2");
+    order(&lab);
+    assert_eq!(lab.ctl("a", &["leave"]).code, 0);
+    lab.ended("a");
+    lab.start("a");
+    lab.wait_call("a", "refused", 1);
+    // The new daemon has looked for what is left.
+    wait_for("it answers", || lab.ctl("a", &["status"]).code == 0);
+    fs::remove_file(slow).unwrap();
+    wait_for("it is told", || lab.ctl("a", &["check"]).stdout.contains("res: stop has failed"));
+    lab
+}
+
+#[test]
+fn a_stop_for_the_role_init_that_fails_during_a_restart_is_tried_by_the_next_daemon() {
+    let lab = is_stopped_after_a_restart_in_the_midst_of_its_stop(|lab| {
+        lab.role("a", "init");
+        lab.wait_call("a", "refused", 1);
+    });
+    let rounds = lab.count("a", "refused");
+    lab.wait_call("a", "refused", rounds + 6);
+    assert_eq!(lab.log_text("a").matches("stop did not work").count(), 2, "by each daemon, and not in each round");
+    lab.as_usual("a", "stop");
+    lab.wait_stopped("a");
+}
+
+#[test]
+fn a_stop_for_a_removal_that_fails_during_a_restart_is_tried_by_the_next_daemon() {
+    let lab = is_stopped_after_a_restart_in_the_midst_of_its_stop(|lab| {
+        let config = lab.standard_config();
+        let (head, tail) = (config.find("resource res").unwrap(), config.find("resource other").unwrap());
+        lab.write_config(&(config[..head].to_owned() + &config[tail..]));
+    });
+    lab.as_usual("a", "stop");
+    lab.wait_stopped("a");
+    wait_for("it is gone", || lab.status("a").len() == 1);
+}
+
+#[test]
+fn a_new_script_starts_nothing_beside_what_the_old_one_could_not_stop_during_a_restart() {
+    let lab = is_stopped_after_a_restart_in_the_midst_of_its_stop(|lab| {
+        let new = lab.dir().join("new.sh");
+        fs::write(&new, format!("#!/bin/sh\necho $1 >>{}/new.calls\nexit 1\n", lab.dir().display())).unwrap();
+        fs::set_permissions(&new, std::os::unix::fs::PermissionsExt::from_mode(0o755)).unwrap();
+        let old = lab.script("a").display().to_string();
+        lab.write_config(&lab.standard_config().replacen(&old, &new.display().to_string(), 1));
+    });
+    wait_for("the old script is in charge", || lab.ctl("a", &["check"]).stdout.contains("goes on with the script"));
+    assert!(!lab.dir().join("new.calls").exists());
+}
+
+#[test]
+fn the_other_nodes_tell_of_a_stop_that_has_failed() {
+    let lab = running();
+    lab.may_overlap();
+    lab.before("a", "stop", "exit 2");
+    lab.role("a", "init");
+    for node in ["b", "w"] {
+        let told = || lab.ctl(node, &["status", "--probe"]);
+        wait_for("it is told", || told().stdout.contains("on a: stop has failed, it may still run there"));
+    }
+    lab.as_usual("a", "stop");
+    wait_for("it is over", || !lab.ctl("b", &["check"]).stdout.contains("stop has failed"));
+}

@@ -258,7 +258,8 @@ fn what_could_not_be_stopped_is_stopped_in_the_role_init_as_soon_as_that_works()
     lab.run_standard();
     lab.before("a", "stop", "exit 1");
     lab.role("a", "init");
-    wait_for("it was tried in vain, and tried again", || lab.log_text("a").matches("MAY STILL RUN").count() >= 2);
+    wait_for("it was tried in vain, and tried again", || lab.count("a", "stop res") > 6);
+    assert_eq!(lab.log_text("a").matches("MAY STILL RUN").count(), 1, "`notify` hears of it, too");
     assert_eq!((lab.running("a"), lab.res("a").role.as_str()), (1, "init"));
     lab.as_usual("a", "stop");
     lab.wait_call("a", "down res", 1);

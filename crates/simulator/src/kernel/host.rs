@@ -42,6 +42,8 @@ pub(crate) struct Host {
     pub(crate) is_lock_left: bool,
     /// What a worker has noted as running.
     pub(crate) noted: Option<Program>,
+    /// The daemon has found a note whose worker was still there: its first worker reads that.
+    pub(crate) is_note_read: bool,
     /// The resource runs.
     pub(crate) runs: bool,
     pub(crate) mood: Mood,
@@ -112,6 +114,7 @@ impl Host {
             bequest: None,
             is_lock_left: false,
             noted: None,
+            is_note_read: false,
             runs: false,
             mood,
             no_processes_left: false,

@@ -252,15 +252,16 @@ fn not_stopped(role: Role) -> DaemonBench {
 }
 
 #[test]
-fn what_could_not_be_stopped_is_stopped_again_at_every_heartbeat_until_that_works() {
+fn what_could_not_be_stopped_is_stopped_again_after_growing_pauses_until_that_works() {
     for role in [Role::Init, Role::Watchdog] {
         let mut bench = not_stopped(role);
-        for _ in 0..10 {
+        for pause in [1, 2, 4, 8, 8, 8] {
+            bench.wait(s(pause) - ms(1));
             assert_eq!(bench.started().len(), 0);
             bench.take();
-            bench.wait(s(1));
+            bench.wait(ms(1));
             let [(id, follower)] = &bench.started()[..] else { panic!("{:?}", bench.actions) };
-            assert_eq!((follower.role, follower.changed_from), (Role::Secondary, None));
+            assert_eq!((follower.role, follower.changed_from, follower.is_again), (Role::Secondary, None, true));
             let leaves =
                 |action: &Action| matches!(action, Action::Order { id: of, order: Order::Leave { .. } } if of == id);
             assert!(bench.actions.iter().any(leaves));
@@ -268,7 +269,7 @@ fn what_could_not_be_stopped_is_stopped_again_at_every_heartbeat_until_that_work
             bench.take();
             bench.worker_ends();
         }
-        bench.wait(s(1));
+        bench.wait(s(8));
         report(&mut bench, State::Stopped);
         bench.take();
         bench.worker_ends();

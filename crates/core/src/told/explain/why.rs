@@ -100,9 +100,10 @@ impl Subject<'_> {
         let (name, me) = (self.name(), self.me());
         let here = format!(
             "{name} is not to run on {me}, but stop has failed: it MAY STILL RUN there, also beside another node. Mend the script, or stop it by \
-             hand; {me} tries again at each heartbeat."
+             hand; {me} tries again every few seconds."
         );
-        Vec::from([here, self.where_else()])
+        // Of what has left the file this node hears no more.
+        [here].into_iter().chain((!self.supervisor.is_leaving()).then(|| self.where_else())).collect()
     }
 
     pub(super) fn why_init(&self) -> Vec<String> {
