@@ -102,7 +102,8 @@ impl fmt::Display for Pause {
 pub fn renamed_too_early(old: &str, new: &str, holder: &str) -> String {
     format!(
         "{old} looks renamed to {new}, and is paused on {holder}, where it may still run: as {new} it would be started beside that. Next: put this file \
-         into force on {holder} first (hastmonctl reload there, or start hastmon there). If {new} is another service, or {holder} is off for certain, \
+         into force on {holder} first (hastmonctl reload there, or start hastmon there), and wait until hastmonctl status there \
+         does not show {old} any more. If {new} is another service, or {holder} is off for certain, \
          restart hastmon here in the place of the reload"
     )
 }
