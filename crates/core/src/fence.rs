@@ -542,11 +542,15 @@ impl Fence {
         self.others.iter().find(|(_, other)| !other.is_known && !other.has_left).map(|(node, _)| node.as_str())
     }
 
+    /// A node that the script has turned off, and that has not been heard since.
+    pub(crate) fn turned_off(&self) -> Option<&str> {
+        self.jobs.iter().find(|(_, job)| matches!(job.stage, Stage::Off(_))).map(|(node, _)| node.as_str())
+    }
+
     /// A node that is off and has not been heard since: of two, it stands for its own vote.
     pub(crate) fn off(&self) -> Option<&str> {
-        let fenced = self.jobs.iter().find(|(_, job)| matches!(job.stage, Stage::Off(_))).map(|(node, _)| node);
-        let left = || self.others.iter().find(|(_, other)| other.has_left).map(|(node, _)| node);
-        fenced.or_else(left).map(String::as_str)
+        let left = || self.others.iter().find(|(_, other)| other.has_left).map(|(node, _)| node.as_str());
+        self.turned_off().or_else(left)
     }
 }
 

@@ -192,12 +192,16 @@ impl Supervisor {
         }
     }
 
-    /// That the other one of two hosts is turned off now, if it is among these. It may be booting after its maintenance.
+    /// That the other one of two hosts is turned off now, or was while the operator waited, if it is among these. It may be booting after its maintenance.
     fn fenced_after_pause(&self, missing: &[&String]) -> Option<String> {
         let fence = &self.peers.fence;
-        let is_fenced = self.may_turn_off() && fence.off().is_none() && fence.unknown().is_none();
-        let other = missing.first().filter(|_| is_fenced && is_fenced_pair(&self.settings))?;
-        Some(alloc::format!(". The fence script TURNS {other} OFF now, unless it is heard before that has begun"))
+        let other = missing.first().filter(|_| is_fenced_pair(&self.settings))?;
+        if fence.turned_off().is_some() {
+            return Some(alloc::format!(". The fence script has turned {other} OFF"));
+        }
+        (self.may_turn_off() && fence.off().is_none() && fence.unknown().is_none()).then(|| {
+            alloc::format!(". The fence script turns {other} OFF now, unless it is heard before that has begun")
+        })
     }
 
     const fn may_turn_off(&self) -> bool {

@@ -119,6 +119,34 @@ fn of_two_hosts_the_one_that_is_left_has_the_other_one_fenced_and_takes_over() {
     assert_eq!((lab.count("b", "fence res a"), lab.count("a", "fence res b")), (1, 0));
 }
 
+/// It may be booting after its maintenance.
+fn resume_without_the_other(script: &str, says: &str) {
+    let Some(lab) = plan(&["a", "b"]).hosts() else { return };
+    lab.fence_by(script, "");
+    lab.run_standard();
+    let pause = || wait_for("it is paused", || lab.ctl("a", &["pause", "res"]).code == 0);
+    pause();
+    let output = lab.ctl("a", &["resume", "res"]);
+    assert!(output.code == 0 && !output.stdout.contains("OFF"), "{output:?}");
+    pause();
+    lab.power_off("b");
+    let output = lab.ctl("a", &["resume", "res"]);
+    assert!(output.stdout.contains(says), "{output:?}");
+    lab.wait_call("a", "fence res b", 1);
+    assert_eq!((lab.running("a"), lab.count("a", "stop res")), (1, 0));
+}
+
+#[test]
+fn of_two_hosts_resume_says_that_the_one_that_is_away_is_being_turned_off() {
+    resume_without_the_other("sleep 20", "turns b OFF now");
+}
+
+/// Whether the script has ended before the answer is a matter of a moment.
+#[test]
+fn of_two_hosts_resume_tells_of_a_fence_script_that_is_quick() {
+    resume_without_the_other("exit 0", " b OFF");
+}
+
 /// The next daemon has never heard the other one.
 #[test]
 fn of_two_hosts_the_one_that_is_left_has_both_votes_under_its_next_daemon() {
