@@ -108,6 +108,26 @@ fn a_cluster_of_the_release_moves_to_this_one_under_a_running_resource() {
     lab.wait_status("b", "primary", "run");
 }
 
+#[test]
+#[cfg(target_os = "linux")]
+#[ignore = "takes the programs of the last release, which tests/run builds"]
+fn upgrade_says_how_to_replace_a_daemon_of_the_release_that_was_started_by_hand() {
+    let lab = plan(&["a", "b", "w"]).loopback();
+    let (program, new) = (lab.dir().join("hastmon"), lab.dir().join("new"));
+    std::fs::copy(released("hastmon"), &program).unwrap();
+    lab.start_under("a", &["sh", "-c", "shift; exec \"$0\" \"$@\"", program.to_str().unwrap()]);
+    start(&lab, "b", true);
+    start(&lab, "w", true);
+    lab.standard_roles();
+    runs_on(&lab, "a");
+    std::fs::copy(crate::support::lab::hastmon(), &new).unwrap();
+    std::fs::rename(&new, &program).unwrap();
+    let output = lab.ctl("a", &["upgrade"]);
+    let steps = format!("kill {}     and wait until it has ended\n  {} ", lab.pid("a"), program.display());
+    assert!(output.code != 0 && output.stderr.contains(&steps), "{output:?}");
+    assert_eq!((lab.running("a"), lab.count("a", "stop res")), (1, 0));
+}
+
 /// Without a pause it costs what a switchover does.
 #[test]
 #[ignore = "takes the programs of the last release, which tests/run builds"]
