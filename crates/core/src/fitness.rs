@@ -35,7 +35,6 @@ pub struct Unfit {
 impl Unfit {
     /// What another node has said, in the order of the fields.
     pub fn told(words: [Option<&str>; 5]) -> Self {
-        let clean = |text: &str| text.chars().filter(|c| !c.is_control()).take(MAX_TOLD).collect::<String>();
         let [vote, takeover, script, parts, trouble] = words.map(|words| words.map(clean));
         Self { vote, takeover, script, parts, trouble }
     }
@@ -61,9 +60,28 @@ impl Unfit {
     }
 }
 
+/// Without control characters. What is too long ends with a whole word and says so: half a path would be taken for all of it.
+fn clean(text: &str) -> String {
+    const MORE: &str = " ...";
+    let letters = || text.chars().filter(|c| !c.is_control());
+    if letters().nth(MAX_TOLD).is_none() {
+        return letters().collect();
+    }
+    let head: String = letters().take(MAX_TOLD - MORE.len()).collect();
+    [head.rsplit_once(' ').map_or(head.as_str(), |(words, _)| words), MORE].concat()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn what_is_too_long_ends_with_a_whole_word_and_says_so() {
+        let fits = "\u{e4}".repeat(MAX_TOLD);
+        assert_eq!(clean(&fits), fits);
+        assert_eq!(clean(&["there is no /srv/", &fits].concat()), "there is no ...");
+        assert_eq!(clean(&fits.repeat(2)).chars().count(), MAX_TOLD);
+    }
 
     #[test]
     fn the_words_that_other_versions_act_on_stay_as_they_are() {
