@@ -56,7 +56,7 @@ pub use input::{Input, LinkEvent};
 use members::Members;
 pub use order::Order;
 use primary::Primary;
-pub use report::{Farewell, LeaseReport, MAX_STATUSES, REFUSED, RemoteReport, Report};
+pub use report::{Farewell, LeaseReport, MAX_STATUSES, RemoteReport, Report};
 use secondary::Secondary;
 use spacing::Spacing;
 pub use to_daemon::ToDaemon;

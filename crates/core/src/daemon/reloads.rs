@@ -64,16 +64,11 @@ impl Daemon {
         })
     }
 
-    /// Votes are counted by the name of a resource: under another one it would get them anew.
+    /// A resource that is paused has another name in this configuration, and it is too early for that.
     fn why_not_rename(&self, now: Instant, config: &Config) -> Option<String> {
         let is_removed = |old: &&Supervisor| !old.is_leaving() && config.resource(&old.settings().name).is_none();
-        self.resources.iter().filter(|old| old.is_paused()).filter(is_removed).find_map(|old| {
-            let holder =
-                old.peers().bound(now).map(|bound| bound.holder).filter(|holder| *holder != old.peers().me())?;
-            // A daemon that has started there with the new file has stopped it, and gives no votes back.
-            if old.lease_report().is_some_and(|lease| lease.is_refused_by(holder)) {
-                return None;
-            }
+        self.resources.iter().filter(is_removed).find_map(|old| {
+            let holder = old.renames_first(now)?;
             let is_it = |new: &&Resource| new.exec == *old.program() && self.find(&new.name).is_none();
             Some(renamed_too_early(&old.settings().name, &config.resources.iter().find(is_it)?.name, holder))
         })

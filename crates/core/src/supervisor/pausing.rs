@@ -29,6 +29,15 @@ pub(super) struct Notes {
 }
 
 impl Supervisor {
+    /// The other node that may run it during a pause, and so has to give up its name first: votes are counted by that name, and under another one it
+    /// would get them anew.
+    pub(crate) fn renames_first(&self, now: Instant) -> Option<&str> {
+        let holder = self.peers.bound(now).filter(|_| self.is_paused())?.holder;
+        // A daemon that has started there with the new file has stopped it, and gives no votes back.
+        let has_stopped = self.lease_report().is_some_and(|lease| lease.is_refused_by(holder));
+        (holder != self.peers.me() && !has_stopped).then_some(holder)
+    }
+
     /// Whether the resource is paused.
     pub const fn is_paused(&self) -> bool {
         self.peers.pause().is_paused()

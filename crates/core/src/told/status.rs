@@ -168,6 +168,7 @@ fn add_lease(detail: &mut Detail, now: Instant, supervisor: &Supervisor) {
     detail.bound = bound.map(|bound| (bound.holder.to_string(), bound.left));
     detail.is_bound_kept = bound.is_some_and(|bound| bound.kept);
     detail.is_bound_old = bound.is_some_and(|bound| supervisor.peers().is_from_before(&bound));
+    detail.renames_first = supervisor.renames_first(now).map(ToString::to_string);
     detail.no_votes = supervisor.peers().no_votes().map(ToString::to_string);
     detail.waits = lease.and_then(|lease| lease.waits.clone());
     if let Some(reserve) = reserve(now, supervisor) {

@@ -145,6 +145,8 @@ pub struct Detail {
     pub lateness: Option<Duration>,
     /// It is paused: on which node that was said, by whom, since when and for how long.
     pub pause: Option<(String, Paused)>,
+    /// The node on which it has to be renamed first, while it is paused.
+    pub renames_first: Option<String>,
     /// A primary for which votes are kept, and how many.
     pub kept: Option<(String, u32)>,
     /// The lease that is held here has no end: a majority keeps its votes for it.
@@ -235,6 +237,7 @@ impl Detail {
             ("bound", bound),
             ("runs_on", self.runs_on.as_ref()),
             ("no_votes", self.no_votes.as_ref()),
+            ("renames_first", self.renames_first.as_ref()),
             ("waits", self.waits.as_ref()),
             ("standby_told", self.standby_told.as_ref()),
             ("kept_for", self.kept.as_ref().map(|(node, _)| node)),
@@ -326,6 +329,7 @@ impl Detail {
             runs_on: text("runs_on"),
             standby: span("standby_us"),
             no_votes: text("no_votes"),
+            renames_first: text("renames_first"),
             waits: text("waits"),
             standby_told: text("standby_told"),
             lateness: span("lateness_us"),
@@ -451,6 +455,7 @@ mod tests {
             runs_on: words.2[0].clone(),
             waits: words.2[1].clone(),
             no_votes: words.2[2].clone(),
+            renames_first: words.2[0].clone().or_else(|| words.2[1].clone()),
             standby_told: words.2[3].clone(),
             script: words.2.iter().flatten().cloned().collect(),
             around: words.2.iter().flatten().rev().cloned().collect(),

@@ -87,7 +87,7 @@ pub struct LeaseReport {
 }
 
 /// How the reason begins why a node is missing whose daemon answers, and does not want this connection.
-pub const REFUSED: &str = "refused: ";
+pub(super) const REFUSED: &str = "refused: ";
 
 impl LeaseReport {
     /// Whether the daemon of a node turns this one away: as a rule its file does not have the resource.

@@ -4,7 +4,6 @@
 use hastmon_core::config::{Config, Resource};
 use hastmon_core::pause::renamed_too_early;
 use hastmon_core::wire::reply::{Entry, ResourceStatus};
-use hastmon_core::worker::REFUSED;
 
 use super::Findings;
 
@@ -52,9 +51,7 @@ fn why_not_rename(
     name: &str,
     status: &ResourceStatus,
 ) -> Option<String> {
-    let detail = status.detail.as_ref().filter(|detail| detail.pause.is_some() && config.resource(name).is_none())?;
-    let refuses = |holder| detail.lacking.iter().any(|(node, why)| node == holder && why.contains(REFUSED));
-    let (holder, _) = detail.bound.as_ref().filter(|(holder, _)| *holder != detail.node && !refuses(holder))?;
+    let holder = status.detail.as_ref()?.renames_first.as_ref().filter(|_| config.resource(name).is_none())?;
     Some(renamed_too_early(name, &renamed(config, entries, &status.exec)?.name, holder))
 }
 
