@@ -98,7 +98,8 @@ pub(crate) fn upgrade(args: &CtlArgs, no_pause: bool) -> Result<u8, ControlError
     if let Some(why) = service.as_ref().and_then(hides_installed) {
         return refuse(sysexits::UNAVAILABLE, &why);
     }
-    if let Some(what) = service.as_ref().map_or_else(|| by_hand::in_force(&control), in_force) {
+    let service = service.ok_or_else(|| by_hand::Found::at(&control));
+    if let Some(what) = service.as_ref().map_or_else(by_hand::Found::in_force, in_force) {
         return done(&format!("{what}.\n{}", next(&entries)));
     }
     if let Some(why) = edits::why_interrupts(&config, &entries, checked.is_edited)? {
@@ -106,7 +107,10 @@ pub(crate) fn upgrade(args: &CtlArgs, no_pause: bool) -> Result<u8, ControlError
     }
     // The next daemon does not have the others.
     entries.retain(|entry| config.resource(&entry.resource).is_some());
-    let Some(service) = service else { return by_hand::replace(&control, &entries, &options(&args.common)) };
+    let service = match service {
+        Ok(service) => service,
+        Err(found) => return by_hand::replace(&control, found, &entries, &options(&args.common)),
+    };
     let before = Seen::all(&entries);
     let code = match (service.leaves && about(&control).is_some_and(|about| about.leaves), no_pause) {
         (true, _) => restart(&control, service.log, &before, || service.restart())?,

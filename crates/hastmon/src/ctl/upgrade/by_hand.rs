@@ -41,19 +41,38 @@ struct Started {
     environment: Vec<(OsString, OsString)>,
 }
 
-/// That there is nothing to do.
-pub(super) fn in_force(control: &Path) -> Option<String> {
-    let started = Started::find(store::used_by(Path::new(&about(control)?.statedir))?).ok()?;
-    let program = started.program.display();
-    (!started.is_replaced)
-        .then(|| format!("{program} is in force here already: nothing was installed there since hastmon was started"))
+/// The daemon at a control socket, as far as it and the system tell.
+#[derive(Debug)]
+pub(super) struct Found {
+    about: Option<AboutReply>,
+    pid: Option<u32>,
+    started: Option<Started>,
+}
+
+impl Found {
+    pub(super) fn at(control: &Path) -> Self {
+        let about = about(control);
+        let pid =
+            about.as_ref().map_or_else(|| process_at(control), |about| store::used_by(Path::new(&about.statedir)));
+        Self { about, pid, started: pid.and_then(|pid| Started::find(pid).ok()) }
+    }
+
+    /// That there is nothing to do. A daemon that says nothing about itself is an older one.
+    pub(super) fn in_force(&self) -> Option<String> {
+        let program =
+            self.started.as_ref().filter(|started| self.about.is_some() && !started.is_replaced)?.program.display();
+        Some(format!("{program} is in force here already: nothing was installed there since hastmon was started"))
+    }
 }
 
 /// Replaces the daemon, or says what to type.
-pub(super) fn replace(control: &Path, entries: &[Entry<ResourceStatus>], options: &str) -> Result<u8, ControlError> {
-    let about = about(control);
-    let pid = about.as_ref().map_or_else(|| process_at(control), |about| store::used_by(Path::new(&about.statedir)));
-    let Some(started) = pid.and_then(|pid| Started::find(pid).ok()) else {
+pub(super) fn replace(
+    control: &Path,
+    Found { about, pid, started }: Found,
+    entries: &[Entry<ResourceStatus>],
+    options: &str,
+) -> Result<u8, ControlError> {
+    let Some(started) = started else {
         return refuse(sysexits::UNAVAILABLE, &unknown(pid, options, about.is_some_and(|about| about.leaves)));
     };
     let why_not = started.why_other_version().or_else(|| started.why_by_hand(about.as_ref()));
