@@ -106,6 +106,8 @@ pub(super) async fn watch(news: mpsc::Sender<News>, starter: Rc<Starter>, change
     // Those that can work, with what they are made of.
     let mut seen: BTreeMap<String, Program> = BTreeMap::new();
     let mut links = None;
+    // The next look at all of them. Before that, a link that has changed concerns those with an address alone.
+    let mut due = None;
     loop {
         let (asks, answer) = oneshot::channel();
         if news.send(News::Subjects(asks)).await.is_err() {
@@ -114,8 +116,8 @@ pub(super) async fn watch(news: mpsc::Sender<News>, starter: Rc<Starter>, change
         let Ok(subjects) = answer.await else { return };
         seen = subjects.iter().filter_map(|subject| seen.remove_entry(&subject.resource)).collect();
         links = if subjects.iter().any(Subject::has_address) { links.or_else(Links::watch) } else { None };
-        let mut pause = LOOK_EVERY;
-        for subject in subjects {
+        let (mut pause, is_for_all) = (LOOK_EVERY, due.is_none());
+        for subject in subjects.into_iter().filter(|subject| is_for_all || subject.has_address()) {
             if subject.role != Role::Secondary && seen.get(&subject.resource) == Some(&subject.exec) {
                 continue;
             }
@@ -136,11 +138,14 @@ pub(super) async fn watch(news: mpsc::Sender<News>, starter: Rc<Starter>, change
             }
             tokio::time::sleep((clock::now().since(began) * PAUSES).min(LOOK_EVERY)).await;
         }
-        tokio::select! {
-            () = tokio::time::sleep(pause) => {}
-            () = changed.notified() => {}
-            Some(()) = async { links.as_ref()?.change().await } => {}
-        }
+        let next = due.into_iter().fold(clock::now() + pause, Ord::min);
+        due = tokio::select! {
+            biased;
+            () = changed.notified() => None,
+            () = tokio::time::sleep(next.since(clock::now())) => None,
+            // However often links change, the time for all comes.
+            Some(()) = async { links.as_ref()?.change().await } => Some(next).filter(|next| clock::now() < *next),
+        };
     }
 }
 
