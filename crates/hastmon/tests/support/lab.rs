@@ -269,6 +269,11 @@ impl Block {
         self.lease.get(name).map_or("", String::as_str)
     }
 
+    /// Whether it is connected to all of its remotes.
+    pub(crate) fn is_connected(&self) -> bool {
+        self.remotes.iter().all(|(_, state)| state.as_deref() == Some("connected"))
+    }
+
     /// The blocks of the output of `status`.
     fn parse(text: &str) -> Vec<Block> {
         let mut blocks: Vec<Block> = Vec::new();

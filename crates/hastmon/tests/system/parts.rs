@@ -139,8 +139,7 @@ fn a_standby_that_has_just_lost_the_link_of_the_address_says_so_and_nothing_is_s
     lab.wait_runs("a");
     lab.start("b");
     wait_for("b is ready", || lab.res("b").says("standby").starts_with("would take over in about"));
-    let is_connected = |(_, state): &(String, Option<String>)| state.as_deref() == Some("connected");
-    wait_for("a has called b", || lab.res("a").remotes.iter().all(is_connected));
+    wait_for("a has called b", || lab.res("a").is_connected());
     ip("b", "link set v1 down");
     wait_for("b says so", || lab.res("b").says("standby").contains("v0 has no link"));
     wait_for("a has heard it", || lab.ctl("a", &["status"]).stdout.contains("v0 has no link"));

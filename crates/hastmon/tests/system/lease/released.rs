@@ -143,8 +143,7 @@ fn daemons_that_are_replaced_one_by_one_hand_the_resource_over_once() {
         runs_on(&lab, if node == "a" { "b" } else { "a" });
         if node == "b" {
             lab.wait_status("b", "secondary", "stopped");
-            let is_connected = |(_, state): &(String, Option<String>)| state.as_deref() == Some("connected");
-            wait_for("the primary has called both again", || lab.res("a").remotes.iter().all(is_connected));
+            wait_for("the primary has called both again", || lab.res("a").is_connected());
         }
     }
     let events = lab.events();
