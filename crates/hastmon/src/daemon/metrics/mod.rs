@@ -4,7 +4,7 @@
 pub(in crate::daemon) mod http;
 mod text;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
 use hastmon_core::daemon::Daemon;
@@ -33,13 +33,15 @@ pub(super) struct Metrics {
     strangers: u64,
     refused: u64,
     lost: u64,
-    resources: BTreeMap<String, OfResource>,
+    resources: HashMap<String, OfResource>,
 }
 
 #[derive(Debug, Default)]
 struct OfResource {
     takeovers: u64,
     complaints: u64,
+    /// Apart from the others: it is added to at each heartbeat.
+    status: Durations,
     /// Boxed: a map sets room aside for many.
     hooks: BTreeMap<&'static str, Box<Durations>>,
 }
@@ -56,6 +58,16 @@ impl Durations {
         let at = BOUNDS_US.iter().position(|bound| took.as_micros() <= *bound).unwrap_or(BOUNDS.len());
         self.counts.iter_mut().skip(at).take(1).for_each(|count| *count += 1);
         self.sum = self.sum.saturating_add(took);
+    }
+}
+
+impl OfResource {
+    fn hook(&mut self, hook: Hook) -> &mut Durations {
+        if hook == Hook::Status { &mut self.status } else { self.hooks.entry(hook.name()).or_default() }
+    }
+
+    fn durations(&self, hook: &str) -> Option<&Durations> {
+        if hook == Hook::Status.name() { Some(&self.status) } else { self.hooks.get(hook).map(Box::as_ref) }
     }
 }
 
@@ -85,7 +97,7 @@ impl Metrics {
             Event::RoleChanged { new: Role::Primary, reason, .. } if reason.is_takeover() => of.takeovers += count,
             Event::ComplaintHeard { .. } | Event::Complaining { .. } => of.complaints += count,
             Event::HookEnded { hook, outcome, took, .. } => {
-                let durations = of.hooks.entry(hook.name()).or_default();
+                let durations = of.hook(*hook);
                 durations.add(*took);
                 durations.failures += u64::from(!outcome.is_expected(*hook));
             }
@@ -95,8 +107,11 @@ impl Metrics {
 
     /// Calls of `status` that said what the one before said.
     pub(super) fn note_statuses(&mut self, resource: &str, statuses: &[Duration]) {
-        let durations = self.of(resource).hooks.entry(Hook::Status.name()).or_default();
-        statuses.iter().for_each(|took| durations.add(*took));
+        let add = |of: &mut OfResource| statuses.iter().for_each(|took| of.status.add(*took));
+        match self.resources.get_mut(resource) {
+            Some(of) => add(of),
+            None => add(self.of(resource)),
+        }
     }
 
     fn of(&mut self, resource: &str) -> &mut OfResource {
@@ -157,7 +172,7 @@ impl Metrics {
     fn hooks(&self, text: &mut Text, daemon: &Daemon) {
         let none = Durations::default();
         let of = |resource: &str, hook: &str| {
-            self.resources.get(resource).and_then(|of| of.hooks.get(hook)).map_or(&none, Box::as_ref)
+            self.resources.get(resource).and_then(|of| of.durations(hook)).unwrap_or(&none)
         };
         let all = || {
             let names = daemon.resources().iter().map(|supervisor| supervisor.settings().name.as_str());
