@@ -492,10 +492,10 @@ impl World {
                 | Action::Tell { .. }
                 | Action::Record { .. }
                 | Action::RecordPause { .. }
-                | Action::OpenTrunk { .. }
+                | Action::OpenTrunk(..)
                 | Action::SayOnTrunk { .. }
                 | Action::CloseTrunk(_)
-                | Action::Check { .. }
+                | Action::Check(..)
                 | Action::Fence { .. }
                 | Action::EndFence { .. }
                 | Action::Carry { .. }

@@ -40,7 +40,7 @@ mod resources;
 mod trunks;
 pub(crate) mod turns;
 
-pub use action::Action;
+pub use action::{Action, Probe, TrunkCall};
 pub use caller::{Caller, Operator};
 use connections::{Session, Trunk};
 pub use ids::{ConnId, TrunkId, WorkerId};
@@ -226,9 +226,15 @@ impl Daemon {
                 }
             }
             Input::WorkerStarted(id, pid) => self.on_worker_started(pass, id, pid),
-            Input::TrunkUp(id) => self.keeper.trunks.on_up(id),
+            Input::TrunkUp(id) => {
+                self.keeper.on_trunk_up(
+                    &self.resources,
+                    &mut Context { now, common: &mut self.common, out: pass.out },
+                    id,
+                );
+            }
             Input::TrunkSaid(id, message) => self.on_trunk_said(pass, id, &message),
-            Input::TrunkLost(id) => self.keeper.trunks.on_lost(now, id),
+            Input::TrunkLost(id) => self.keeper.trunks.on_lost(now, id, pass.out),
             Input::Way(by, report) => self.on_way(pass, by, report),
             Input::Checked(checked) => {
                 let ended = checked.iter();

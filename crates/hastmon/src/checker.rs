@@ -8,13 +8,12 @@ use std::io;
 use std::os::unix::process::ExitStatusExt;
 use std::process::{ExitCode, ExitStatus, Stdio};
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
-use hastmon_core::config::Program;
-use hastmon_core::daemon::Checked;
+use hastmon_core::daemon::{Checked, Probe};
 use hastmon_core::hooks::{Exit, Hook};
 use hastmon_core::time::Instant;
-use hastmon_core::types::Role;
 use rustix::process::{Pid, Signal, WaitOptions, kill_process_group, wait};
 use serde::{Deserialize, Serialize};
 use tokio::task::LocalSet;
@@ -48,22 +47,12 @@ const ALIVE_EVERY: Duration = Duration::from_secs(1);
 pub(crate) enum ToChecker {
     /// Always the first.
     Setup(Manner),
+    /// The name of this node, from now on.
+    Node(String),
     /// Call `status`.
-    Call(Call),
+    Call(u64, Arc<Probe>),
     /// End such a call.
     End(u64),
-}
-
-/// A call of `status`.
-#[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Call {
-    pub(crate) id: u64,
-    pub(crate) resource: String,
-    pub(crate) exec: Program,
-    pub(crate) limit: Duration,
-    pub(crate) node: String,
-    pub(crate) role: Role,
-    pub(crate) epoch: Option<u64>,
 }
 
 /// A call that runs.
@@ -76,6 +65,7 @@ struct Running {
 
 #[derive(Debug, Default)]
 struct Checker {
+    node: String,
     running: HashMap<Pid, Running>,
     /// Several go in each packet.
     ended: Vec<Checked>,
@@ -158,9 +148,9 @@ impl Checker {
     fn obey(&mut self, order: ToChecker) -> io::Result<()> {
         match order {
             ToChecker::Setup(manner) => manner.adopt()?,
-            ToChecker::Call(call) => {
-                let (id, began) = (call.id, clock::now());
-                if let Err(error) = self.call(&call, began) {
+            ToChecker::Node(node) => self.node = node,
+            ToChecker::Call(id, call) => {
+                if let Err(error) = self.call(id, &call) {
                     let exit = Exit::NotStarted(why_not_started(&call.exec.to_string(), &error));
                     self.ended.push(Checked { id, exit, took: Duration::ZERO, output: Vec::new() });
                 }
@@ -172,7 +162,8 @@ impl Checker {
         Ok(())
     }
 
-    fn call(&mut self, call: &Call, began: Instant) -> io::Result<()> {
+    fn call(&mut self, id: u64, call: &Probe) -> io::Result<()> {
+        let began = clock::now();
         if Rc::strong_count(&self.open) > MAX_OPEN {
             return Err(io::Error::other("earlier calls have left processes behind that hold their output open"));
         }
@@ -180,7 +171,7 @@ impl Checker {
         rustix::io::ioctl_fionbio(&reader, true)?;
         let mut command = prepare(
             (&call.exec, &call.resource),
-            &call.node,
+            &self.node,
             call.role,
             (Hook::Status.name(), call.limit),
             "heartbeat",
@@ -195,7 +186,7 @@ impl Checker {
         let child = command.into_std().spawn()?;
         let Some(pid) = Pid::from_raw(child.id().cast_signed()) else { return Err(io::ErrorKind::NotFound.into()) };
         let output = Output::new(reader.into(), &call.resource, Hook::Status);
-        self.running.insert(pid, Running { id: call.id, began, output });
+        self.running.insert(pid, Running { id, began, output });
         Ok(())
     }
 

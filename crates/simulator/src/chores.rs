@@ -34,10 +34,12 @@ pub(crate) enum Chore {
     Isolation,
     /// Two hosts do not hear each other, and both hear the rest.
     Cut,
+    /// A firewall forgets the connections of a host.
+    Forget,
 }
 
 impl Chore {
-    pub(crate) const ALL: [Self; 17] = [
+    pub(crate) const ALL: [Self; 18] = [
         Self::RestartOne,
         Self::RestartAll,
         Self::KillWorker,
@@ -55,6 +57,7 @@ impl Chore {
         Self::NewHost,
         Self::Isolation,
         Self::Cut,
+        Self::Forget,
     ];
 }
 
@@ -108,6 +111,7 @@ impl Admin {
             Chore::RestartOne => self.restart(world, &[host]),
             Chore::RestartAll => self.restart(world, &self.voters.clone()),
             Chore::KillWorker => world.apply(Fault::KillWorker(host)),
+            Chore::Forget => world.apply(Fault::Forget(host)),
             Chore::FreezeWorker => during(world, lasts, [(Fault::Freeze(host, Whom::Workers), Fault::Thaw(host))]),
             Chore::FillDisk => during(world, lasts, [(Fault::DiskFull(host, true), Fault::DiskFull(host, false))]),
             Chore::ChangeTimes => self.change_all(world, Fault::Retime),

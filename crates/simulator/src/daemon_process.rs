@@ -4,7 +4,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use hastmon_core::daemon::{Action, Caller, Checked, ConnId, Daemon, Input, PeerProtocol, TrunkId, WorkerId};
+use hastmon_core::daemon::{
+    Action, Caller, Checked, ConnId, Daemon, Input, PeerProtocol, TrunkCall, TrunkId, WorkerId,
+};
 use hastmon_core::hooks::{Call, Exit, Hook};
 use hastmon_core::lease::record::NotFound;
 use hastmon_core::succession::{Found, Left};
@@ -329,7 +331,7 @@ impl DaemonProcess {
                 Action::Carry { id, lease, .. } => {
                     self.workers.get(&id).into_iter().for_each(|pid| _ = kernel.carried.insert(*pid, lease));
                 }
-                Action::OpenTrunk { id, address, timeout, greeting, .. } => {
+                Action::OpenTrunk(id, TrunkCall { address, timeout, greeting, .. }) => {
                     let end = kernel.connect(self.pid, self.host, &address);
                     self.trunks.insert(id, Trunk { end, greeting, is_up: false });
                     kernel.after(timeout, self.pid, Happening::TrunkDeadline(id));
@@ -338,7 +340,7 @@ impl DaemonProcess {
                     self.trunks.get(&id).into_iter().for_each(|trunk| kernel.send_v1(trunk.end, message.clone()));
                 }
                 Action::CloseTrunk(id) => _ = self.lose_trunk(kernel, id),
-                Action::Check { id, .. } => {
+                Action::Check(id, _) => {
                     self.checks.insert(id, kernel.now);
                     let call = Call { id, hook: Hook::Status, reason: "heartbeat".into() };
                     kernel.run_script(self.host, self.pid, &call);

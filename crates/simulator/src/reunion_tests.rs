@@ -39,3 +39,22 @@ fn a_host_whose_cable_was_out_is_back_for_all_within_some_heartbeats() {
             .until(BEAT * 12, &format!("{lost:?} is back after {span} s, seed {seed}"), |world| reach(world) == [3; 3]);
     }
 }
+
+#[test]
+fn connections_that_die_without_a_word_are_made_anew_in_time_though_a_handshake_is_slow() {
+    for seed in 0..48 {
+        let nodes = [("a", Role::Primary), ("b", Role::Secondary), ("w", Role::Watchdog)];
+        let mut world =
+            Cluster::new(&nodes.map(|(name, role)| Node::new(name, role))).with_lease().build(seed, Detail::Story);
+        world.until(BEAT * 6, "it runs on a", |world| world.runs_on(HOSTS[0]));
+        // Five packets and a renewal take up to 0.84 s.
+        for (from, to) in HOSTS.into_iter().flat_map(|from| HOSTS.map(|to| (from, to))) {
+            world.apply(Fault::Slow(from, to, Duration::from_millis(120)));
+        }
+        let anywhere = world.kernel.rng.between((BEAT * 12, BEAT * 30));
+        world.run_for(anywhere);
+        world.apply(Fault::Forget(HOSTS[0]));
+        world.run_for(BEAT * 20);
+        assert!(world.has_run_for(anywhere + BEAT * 20) && reach(&world) == [3; 3], "seed {seed}");
+    }
+}

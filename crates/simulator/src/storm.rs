@@ -137,6 +137,7 @@ impl Storm {
                 let slow = self.beats((100, 3_000));
                 vec![(now, Fault::DiskSlow(any, slow)), (lasts, Fault::DiskSlow(any, Duration::ZERO))]
             }
+            14 if self.rng.clone().percent(30) => vec![(now, Fault::Forget(any))],
             14 => self.slow_ways(any, lasts),
             15 => {
                 let late = self.rng.between((Duration::ZERO, self.slack.late));

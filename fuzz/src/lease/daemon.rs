@@ -300,13 +300,13 @@ impl Daemons {
                 }
                 Action::Record { id, .. } => self.records.push(id),
                 Action::RecordPause { .. } => {}
-                Action::OpenTrunk { id, .. } => self.trunks.push(id),
+                Action::OpenTrunk(id, _) => self.trunks.push(id),
                 Action::SayOnTrunk { id, message } => {
                     assert!(self.trunks.contains(&id));
                     Sessions::decode(&message).expect("what we say can be read");
                 }
                 Action::CloseTrunk(id) => self.trunks.retain(|open| *open != id),
-                Action::Check { id, .. } => self.checks.push(id),
+                Action::Check(id, _) => self.checks.push(id),
                 Action::EndCheck(_) | Action::Fence { .. } | Action::EndFence { .. } => {}
                 Action::LoadConfig => self.is_loading = true,
                 Action::Event(_, event) => assert!(!event.to_string().is_empty()),

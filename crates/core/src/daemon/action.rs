@@ -2,7 +2,10 @@
 
 use alloc::boxed::Box;
 use alloc::string::String;
+use alloc::sync::Arc;
 use alloc::vec::Vec;
+
+use serde::{Deserialize, Serialize};
 
 use super::ids::{ConnId, TrunkId, WorkerId};
 use crate::config::{Address, Key, Program};
@@ -106,21 +109,8 @@ pub enum Action {
         /// When it wakes.
         wake_at: Instant,
     },
-    /// Open a trunk to the main daemon of another node, with all of the handshake within this time.
-    OpenTrunk {
-        /// Its name from now on.
-        id: TrunkId,
-        /// Where to.
-        address: Address,
-        /// Who must not answer there.
-        not_there: Vec<String>,
-        /// What both sides must prove to have.
-        key: Option<Key>,
-        /// How long that may take.
-        timeout: Duration,
-        /// The first message.
-        greeting: List,
-    },
+    /// Open a trunk to the main daemon of another node, which has this name from now on.
+    OpenTrunk(TrunkId, TrunkCall),
     /// Say something over a trunk that is up.
     SayOnTrunk {
         /// Which.
@@ -131,20 +121,8 @@ pub enum Action {
     /// Close a trunk.
     CloseTrunk(TrunkId),
     /// Call the script of a resource for its `status`, in the place of a worker that rests; tell of its end with [`Input::Checked`](super::Input::Checked).
-    Check {
-        /// Names the call; grows.
-        id: u64,
-        /// Which resource.
-        resource: String,
-        /// What looks at it.
-        exec: Program,
-        /// How long the call may take.
-        limit: Duration,
-        /// The role here.
-        role: Role,
-        /// The epoch of the lease that is held here.
-        epoch: Option<u64>,
-    },
+    /// The number names the call, and grows.
+    Check(u64, Arc<Probe>),
     /// End such a call at once.
     EndCheck(u64),
     /// End a worker process that does not end by itself.
@@ -175,4 +153,34 @@ pub enum Action {
     Exit,
     /// End as well, and leave running what runs: the next daemon goes on with it.
     Leave,
+}
+
+/// How a trunk is opened.
+#[derive(Clone, Debug)]
+pub struct TrunkCall {
+    /// Where to.
+    pub address: Address,
+    /// Who must not answer there.
+    pub not_there: Vec<String>,
+    /// What both sides must prove to have.
+    pub key: Option<Key>,
+    /// How long all of the handshake may take.
+    pub timeout: Duration,
+    /// The first message.
+    pub greeting: List,
+}
+
+/// How `status` is called for a worker, each time for as long as it rests.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Probe {
+    /// Which resource.
+    pub resource: String,
+    /// What looks at it.
+    pub exec: Program,
+    /// How long the call may take.
+    pub limit: Duration,
+    /// The role here.
+    pub role: Role,
+    /// The epoch of the lease that is held here.
+    pub epoch: Option<u64>,
 }

@@ -10,12 +10,13 @@
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::ops::RangeInclusive;
 
 use super::backlog::Backlog;
 use super::trunks::Trunks;
-use crate::daemon::action::Action;
+use crate::daemon::action::{Action, Probe};
 use crate::daemon::ids::{TrunkId, WorkerId};
 use crate::daemon::input::Checked;
 use crate::daemon::resources::Resources;
@@ -79,6 +80,8 @@ struct Kept {
     votes: VecDeque<(Instant, usize)>,
     /// Until when its lease runs.
     until: Option<Instant>,
+    /// How `status` is called, and the call that is under way.
+    probe: Arc<Probe>,
     check: Option<u64>,
     /// Heartbeats since `status` was called for it.
     unchecked: u32,
@@ -133,6 +136,7 @@ impl Keeper {
         // It has said nothing for some heartbeats itself, as who rests may: after as many again it would be taken for silent.
         let silent = duties.beats.saturating_sub(1);
         let kept = Kept {
+            probe: probe(supervisor, &duties),
             duties,
             sessions,
             heartbeat,
@@ -159,6 +163,14 @@ impl Keeper {
         cx.out.push(Action::Order { id, order: Order::Rest { lease: None } });
     }
 
+    /// A trunk is up. When it takes the place of one that has died without a word, so have the connections of the workers to that address.
+    pub(crate) fn on_trunk_up(&mut self, resources: &Resources, cx: &mut Context<'_>, id: TrunkId) {
+        let Some((old, address)) = self.trunks.on_up(id, cx.out) else { return };
+        let sessions = self.kept.values_mut().flat_map(|kept| &mut kept.sessions);
+        sessions.filter(|(trunk, _)| *trunk == old).for_each(|(trunk, _)| *trunk = id);
+        resources.iter().for_each(|supervisor| supervisor.call_again(cx, &address));
+    }
+
     /// A node has answered what was said over a trunk.
     pub(crate) fn on_changed(
         &mut self,
@@ -167,7 +179,7 @@ impl Keeper {
         id: TrunkId,
         changed: &Sessions,
     ) {
-        let Some(round) = self.trunks.on_answer(id, changed.round) else { return };
+        let Some(round) = self.trunks.on_answer(id, changed.round, cx.out) else { return };
         let changed: BTreeSet<u64> = changed.numbers.iter().copied().collect();
         for (worker, session) in round.said_for {
             if changed.contains(&session) {
@@ -207,19 +219,18 @@ impl Keeper {
         kept.lateness.note(now - checked.took, Some(kept.due - kept.heartbeat * (kept.late + 1)));
         let is_expected =
             matches!((&checked.exit, kept.duties.status), (Exit::Code(code), Some(expected)) if *code == expected);
-        let lease = resources.of_worker(id).and_then(Supervisor::lease_report);
-        let was_ready = lease.is_none_or(|lease| lease.not_ready.is_none());
+        let lease = || resources.of_worker(id).and_then(Supervisor::lease_report);
+        let was_ready = || lease().is_none_or(|lease| lease.not_ready.is_none());
         let stands_by = kept.duties.lease.is_none();
-        if is_expected && stands_by && was_ready != why_not_ready(&checked.output).is_none() {
+        if is_expected && stands_by && was_ready() != why_not_ready(&checked.output).is_none() {
             // It asks again, and tells.
             self.wake(now, id, out);
         } else if !is_expected {
             let Checked { exit, took, output, .. } = checked.clone();
-            let settings = resources.of_worker(id).map(Supervisor::settings);
-            let parts = settings.map_or_else(Vec::new, |settings| said_by_parts(&settings.exec, &output));
+            let parts = said_by_parts(&kept.probe.exec, &output);
             kept.status = Some(exit.clone());
             let event = Event::HookEnded { hook: Hook::Status, outcome: Outcome::Ended(exit), took, output, parts };
-            out.push(Action::Event(settings.map(|settings| settings.name.clone()), event));
+            out.push(Action::Event(Some(kept.probe.resource.clone()), event));
             self.wake(now, id, out);
         }
     }
@@ -290,6 +301,13 @@ impl Keeper {
     /// the first ones they hear it in turn, or their scripts would leave no time for the takeovers.
     fn order(&mut self, cx: &mut Context<'_>, id: WorkerId, order: Order) {
         let Some(kept) = self.kept.get_mut(&id) else { return cx.out.push(Action::Order { id, order }) };
+        if matches!(order, Order::CallAgain(_)) {
+            // The trunk does for it until then, and handshakes are dear.
+            if !kept.unheard.contains(&order) {
+                kept.unheard.push(order);
+            }
+            return self.wake_in_turn(cx, id);
+        }
         // A complaint comes again at the next heartbeat, and a watchdog that rests takes the primary for heard.
         let is_repeated = matches!(order, Order::Complain { released: false, .. } | Order::PrimaryRuns);
         let can_wait = is_repeated || order == Order::Complaint || (order == Order::ServedBy(None) && !kept.fences);
@@ -313,7 +331,7 @@ impl Keeper {
 
     /// Does what is due.
     pub(crate) fn on_timer(&mut self, resources: &mut Resources, cx: &mut Context<'_>) {
-        self.trunks.drop_silent(cx);
+        self.trunks.mind_silence(cx);
         if self.agenda.first().is_none_or(|(due, _)| *due > cx.now) {
             return;
         }
@@ -344,7 +362,7 @@ impl Keeper {
                 kept.due = kept.next_due(*step.get_or_insert(due), cx.now);
                 self.agenda.remove(&(due, id));
                 self.agenda.insert((kept.due, id));
-                self.check(resources, cx, id);
+                self.check(cx, id);
             }
         }
         for (trunk, sessions) in said {
@@ -353,7 +371,7 @@ impl Keeper {
     }
 
     /// Has `status` called for a worker, if it would call it.
-    fn check(&mut self, resources: &Resources, cx: &mut Context<'_>, id: WorkerId) {
+    fn check(&mut self, cx: &mut Context<'_>, id: WorkerId) {
         let is_wanted = |kept: &&mut Box<Kept>| kept.duties.status.is_some() && kept.check.is_none();
         let Some(kept) = self.kept.get_mut(&id).filter(is_wanted) else { return };
         kept.unchecked += 1;
@@ -361,20 +379,22 @@ impl Keeper {
             return;
         }
         kept.unchecked = 0;
-        let Some(supervisor) = resources.of_worker(id) else { return };
         self.last_id += 1;
         kept.check = Some(self.last_id);
         self.checks.add(self.last_id, id);
-        let settings = supervisor.settings();
-        cx.out.push(Action::Check {
-            id: self.last_id,
-            resource: settings.name.clone(),
-            exec: supervisor.program().clone(),
-            limit: settings.status_timeout,
-            role: supervisor.role(),
-            epoch: kept.duties.lease.as_ref().map(|held| held.ask.epoch),
-        });
+        cx.out.push(Action::Check(self.last_id, Arc::clone(&kept.probe)));
     }
+}
+
+/// Whatever changes one of these wakes the worker.
+fn probe(supervisor: &Supervisor, duties: &Duties) -> Arc<Probe> {
+    Arc::new(Probe {
+        resource: supervisor.settings().name.clone(),
+        exec: supervisor.program().clone(),
+        limit: supervisor.settings().status_timeout,
+        role: supervisor.role(),
+        epoch: duties.lease.as_ref().map(|held| held.ask.epoch),
+    })
 }
 
 /// After how many heartbeats the worker of one of so many resources is asked for a sign of life.

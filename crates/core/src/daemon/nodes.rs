@@ -101,7 +101,7 @@ impl Daemon {
             }
             Err(_) => {
                 pass.out.push(Action::CloseTrunk(id));
-                self.keeper.trunks.on_lost(pass.now, id);
+                self.keeper.trunks.on_lost(pass.now, id, pass.out);
             }
         }
     }

@@ -1,12 +1,15 @@
 //! The trunks that this daemon has opened, one to each node and key, and what was said over them for workers that rest. Decides when one is
 //! opened, and when it is lost; what is said, the keeper decides.
+//!
+//! An address that was taken away, or a firewall that has forgotten its connections, ends none of them. So a second trunk is opened beside one that
+//! is silent, and the first of the two to answer stays. A node that is only busy answers in order: over the old one first.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
-use super::action::Action;
+use super::action::{Action, TrunkCall as Call};
 use super::ids::{TrunkId, WorkerId};
-use crate::config::{Address, Key, Resource};
+use crate::config::{Address, Resource};
 use crate::supervisor::peers::silence_limit;
 use crate::supervisor::{Context, Supervisor};
 use crate::time::{Duration, Instant};
@@ -17,6 +20,10 @@ use crate::wire::trunk::{Greeting, MAX_SESSIONS, Sessions};
 const MAX_TRUNKS: usize = 64;
 /// A trunk that could not be opened, or broke, is opened again after this pause.
 const TRUNK_PAUSE: Duration = Duration::from_secs(1);
+/// A second trunk is opened when an answer has been waited for this part of a heartbeat: in time for the next renewal of the leases.
+const BESIDE_PARTS: u32 = 2;
+/// So many rounds are said again over the second one, the latest: those of two heartbeats.
+const MAX_REPEATED: usize = 32;
 
 #[derive(Debug, Default)]
 pub(super) struct Trunks {
@@ -28,18 +35,27 @@ pub(super) struct Trunks {
 
 #[derive(Debug)]
 struct Trunk {
-    address: Address,
-    key: Option<Key>,
+    call: Call,
     /// How long the other daemon may take to answer. On a busy machine that is long, and to call it lost would wake many workers there.
     patience: Duration,
+    /// The shortest of the resources that use it.
+    heartbeat: Duration,
     state: State,
 }
 
 #[derive(Debug)]
 enum State {
     Opening,
-    Up { waits_since: Option<Instant> },
+    Up { silence: Option<Silence> },
     Down { again: Instant },
+}
+
+/// An answer is waited for.
+#[derive(Clone, Copy, Debug)]
+struct Silence {
+    since: Instant,
+    /// The second trunk, which is opened once for each silence.
+    beside: Option<TrunkId>,
 }
 
 #[derive(Debug)]
@@ -49,11 +65,32 @@ pub(super) struct Round {
     pub(super) said_for: Vec<(WorkerId, u64)>,
 }
 
+impl Round {
+    fn say(&self, number: u64) -> Action {
+        let numbers = self.said_for.iter().map(|(_, session)| *session).collect();
+        Action::SayOnTrunk { id: self.trunk, message: Sessions { round: number, numbers }.encode() }
+    }
+}
+
 impl Trunk {
+    const fn silence(&self) -> Option<Silence> {
+        let State::Up { silence } = self.state else { return None };
+        silence
+    }
+
     /// When it is lost, unless it answers.
     fn silent_at(&self) -> Option<Instant> {
-        let State::Up { waits_since } = self.state else { return None };
-        Some(waits_since? + self.patience)
+        Some(self.silence()?.since + self.patience)
+    }
+
+    /// When a second one is opened, unless it answers.
+    fn beside_at(&self) -> Option<Instant> {
+        Some(self.silence().filter(|silence| silence.beside.is_none())?.since + self.heartbeat / BESIDE_PARTS)
+    }
+
+    /// No second one is needed any more.
+    fn close_beside(&self, out: &mut Vec<Action>) {
+        out.extend(self.silence().and_then(|silence| silence.beside).map(Action::CloseTrunk));
     }
 }
 
@@ -74,9 +111,10 @@ impl Trunks {
             settings.timeout.max(settings.heartbeat_interval * 2)
         };
         if let Some((&id, trunk)) =
-            self.all.iter_mut().find(|(_, trunk)| trunk.address == *to && trunk.key == settings.key)
+            self.all.iter_mut().find(|(_, trunk)| trunk.call.address == *to && trunk.call.key == settings.key)
         {
             trunk.patience = trunk.patience.max(patience);
+            trunk.heartbeat = trunk.heartbeat.min(settings.heartbeat_interval);
             match trunk.state {
                 State::Up { .. } => return Some(id),
                 State::Opening => return None,
@@ -92,16 +130,10 @@ impl Trunks {
             let (address, key, timeout) = (to.clone(), settings.key.clone(), settings.timeout);
             let greeting =
                 Greeting { version: VERSION.into(), node: me.into(), resource: settings.name.clone() }.encode();
-            let not_there = settings.not_at(to);
-            cx.out.push(Action::OpenTrunk {
-                id,
-                address: address.clone(),
-                not_there,
-                key: key.clone(),
-                timeout,
-                greeting,
-            });
-            self.all.insert(id, Trunk { address, key, patience, state: State::Opening });
+            let call = Call { address, not_there: settings.not_at(to), key, timeout, greeting };
+            cx.out.push(Action::OpenTrunk(id, call.clone()));
+            let heartbeat = settings.heartbeat_interval;
+            self.all.insert(id, Trunk { call, patience, heartbeat, state: State::Opening });
         }
         None
     }
@@ -112,6 +144,7 @@ impl Trunks {
             let is_needed = is_needed(*id, trunk);
             if !is_needed {
                 out.push(Action::CloseTrunk(*id));
+                trunk.close_beside(out);
             }
             is_needed
         });
@@ -122,23 +155,43 @@ impl Trunks {
         self.all.get(&id).is_some_and(|trunk| matches!(trunk.state, State::Up { .. }))
     }
 
-    pub(super) fn on_up(&mut self, id: TrunkId) {
+    /// One is up. If it takes the place of one that is silent: which that was, and the address of both.
+    pub(super) fn on_up(&mut self, id: TrunkId, out: &mut Vec<Action>) -> Option<(TrunkId, Address)> {
         if let Some(trunk) = self.all.get_mut(&id) {
-            trunk.state = State::Up { waits_since: None };
+            trunk.state = State::Up { silence: None };
+            return None;
         }
+        let is_replaced = |trunk: &Trunk| trunk.silence().is_some_and(|silence| silence.beside == Some(id));
+        let old = *self.all.iter().find(|(_, trunk)| is_replaced(trunk))?.0;
+        let trunk = self.all.remove(&old)?;
+        out.push(Action::CloseTrunk(old));
+        let open = self.rounds.values().filter(|round| round.trunk == old).count();
+        for (number, round) in
+            self.rounds.iter_mut().filter(|(_, round)| round.trunk == old).skip(open.saturating_sub(MAX_REPEATED))
+        {
+            round.trunk = id;
+            out.push(round.say(*number));
+        }
+        self.rounds.retain(|_, round| round.trunk != old);
+        let address = trunk.call.address.clone();
+        self.all.insert(id, Trunk { state: State::Up { silence: None }, ..trunk });
+        Some((old, address))
     }
 
     /// A new configuration: those are closed that no resource needs any more, and their keys forgotten.
     pub(super) fn on_reload(&mut self, resources: &[Supervisor], out: &mut Vec<Action>) {
         self.keep(out, |_, trunk| {
             let mut all = resources.iter().map(Supervisor::settings);
-            all.any(|settings| settings.key == trunk.key && settings.addresses().any(|to| *to == trunk.address))
+            all.any(|settings| {
+                settings.key == trunk.call.key && settings.addresses().any(|to| *to == trunk.call.address)
+            })
         });
     }
 
     /// One could not be opened, or is gone. Those for whom something is said over it wake at their next heartbeats, or later.
-    pub(super) fn on_lost(&mut self, now: Instant, id: TrunkId) {
+    pub(super) fn on_lost(&mut self, now: Instant, id: TrunkId, out: &mut Vec<Action>) {
         if let Some(trunk) = self.all.get_mut(&id) {
+            trunk.close_beside(out);
             trunk.state = State::Down { again: now + TRUNK_PAUSE };
         }
         self.rounds.retain(|_, round| round.trunk != id);
@@ -147,36 +200,41 @@ impl Trunks {
     pub(super) fn say(&mut self, cx: &mut Context<'_>, id: TrunkId, said_for: &[(WorkerId, u64)]) {
         for said_for in said_for.chunks(MAX_SESSIONS) {
             self.last_round += 1;
-            let round = self.last_round;
-            let numbers = said_for.iter().map(|(_, session)| *session).collect();
-            cx.out.push(Action::SayOnTrunk { id, message: Sessions { round, numbers }.encode() });
-            self.rounds.insert(round, Round { trunk: id, began: cx.now, said_for: said_for.to_vec() });
+            let round = Round { trunk: id, began: cx.now, said_for: said_for.to_vec() };
+            cx.out.push(round.say(self.last_round));
+            self.rounds.insert(self.last_round, round);
         }
-        if let Some(Trunk { state: State::Up { waits_since }, .. }) = self.all.get_mut(&id) {
-            waits_since.get_or_insert(cx.now);
+        if let Some(Trunk { state: State::Up { silence }, .. }) = self.all.get_mut(&id) {
+            silence.get_or_insert(Silence { since: cx.now, beside: None });
         }
     }
 
     /// A node has answered; what it was asked.
-    pub(super) fn on_answer(&mut self, id: TrunkId, answered: u64) -> Option<Round> {
+    pub(super) fn on_answer(&mut self, id: TrunkId, answered: u64, out: &mut Vec<Action>) -> Option<Round> {
         let trunk = self.all.get_mut(&id)?;
         let round = self.rounds.remove(&answered).filter(|round| round.trunk == id)?;
-        if let State::Up { waits_since } = &mut trunk.state {
-            *waits_since = None;
-        }
+        trunk.close_beside(out);
+        trunk.state = State::Up { silence: None };
         // What was said before that will not be answered any more.
         self.rounds.retain(|number, round| round.trunk != id || *number > answered);
         Some(round)
     }
 
     pub(super) fn next_deadline(&self) -> Option<Instant> {
-        self.all.values().filter_map(Trunk::silent_at).min()
+        self.all.values().flat_map(|trunk| [trunk.beside_at(), trunk.silent_at()]).flatten().min()
     }
 
-    pub(super) fn drop_silent(&mut self, cx: &mut Context<'_>) {
+    /// Gives up those that have been silent for too long, and opens second ones beside others.
+    pub(super) fn mind_silence(&mut self, cx: &mut Context<'_>) {
         while let Some((&id, _)) = self.all.iter().find(|(_, trunk)| trunk.silent_at().is_some_and(|at| cx.now >= at)) {
             cx.out.push(Action::CloseTrunk(id));
-            self.on_lost(cx.now, id);
+            self.on_lost(cx.now, id, cx.out);
+        }
+        let now = cx.now;
+        for trunk in self.all.values_mut().filter(|trunk| trunk.beside_at().is_some_and(|at| now >= at)) {
+            let State::Up { silence: Some(silence) } = &mut trunk.state else { continue };
+            let id = *silence.beside.insert(TrunkId(cx.new_id()));
+            cx.out.push(Action::OpenTrunk(id, trunk.call.clone()));
         }
     }
 }

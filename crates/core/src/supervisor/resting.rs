@@ -1,12 +1,14 @@
 //! A worker that rests, and what the keeper (`keeper.rs`) does for it.
 
 use super::{Context, Rests, Supervisor, standby};
+use crate::config::Address;
 use crate::daemon::ids::ConnId;
 use crate::fence::is_fenced_pair;
 use crate::lease::Ask;
 use crate::rest::FIRST_CALL_BEATS;
 use crate::time::{Duration, Instant};
 use crate::types::{Role, State};
+use crate::worker::order::Order;
 
 impl Supervisor {
     /// Whether the worker may: nothing is under way that it does not know of yet.
@@ -63,6 +65,13 @@ impl Supervisor {
         self.lease_until = Some(until);
         if let Some(lease) = self.report.as_mut().and_then(|report| report.lease.as_mut()) {
             (lease.until, lease.runs_until) = (Some(until), Some(until));
+        }
+    }
+
+    /// The connections to this address have died without a word.
+    pub(crate) fn call_again(&self, cx: &mut Context<'_>, address: &Address) {
+        if self.settings.addresses().any(|to| to == address) {
+            self.order(cx, Order::CallAgain(address.clone()));
         }
     }
 

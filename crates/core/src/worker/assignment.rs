@@ -69,6 +69,7 @@ impl Assignment {
                 | Order::MustStop
                 | Order::Polled
                 | Order::Complaint
+                | Order::CallAgain(_)
                 | Order::Verdict(_)
                 | Order::Stand { .. }
                 | Order::StandDown

@@ -49,6 +49,9 @@ impl Worker {
             }
             (Order::Reconfigure(resource), _) => self.reconfigure(now, resource),
             (Order::OneOfMany(is), _) => self.base.spacing = Spacing::new(is),
+            (Order::CallAgain(address), _) => {
+                self.members.iter_mut().for_each(|members| members.call_again(&mut self.base, &address));
+            }
             (Order::Verdict(verdict), _) => self.on_own_verdict(now, &verdict),
             (Order::Stand { highest, released, given_back }, Duty::Secondary(_)) => {
                 self.stand(now, highest, released, given_back)

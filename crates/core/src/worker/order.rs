@@ -5,7 +5,7 @@ use alloc::string::String;
 
 use serde::{Deserialize, Serialize};
 
-use crate::config::Resource;
+use crate::config::{Address, Resource};
 use crate::hooks::Exit;
 use crate::lease::{GivenBack, Verdict};
 use crate::pause::Pause;
@@ -48,6 +48,8 @@ pub enum Order {
     Reconfigure(Box<Resource>),
     /// A reload has given this node so many resources that their scripts could be what keeps it busy, or has ended that.
     OneOfMany(bool),
+    /// A connection to this address has died without a word, and a new one works: so it will be with that of the worker.
+    CallAgain(Address),
     /// The vote of this node.
     Verdict(Verdict),
     /// Secondary: stand for the lease; the vote of this node is free. Primary that waits for it: ask again, votes have become free.

@@ -4,15 +4,16 @@
 use std::collections::{BTreeSet, HashMap};
 use std::io;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
-use hastmon_core::daemon::{Checked, Input};
+use hastmon_core::daemon::{Checked, Input, Probe};
 use hastmon_core::hooks::Exit;
 use hastmon_core::time::Instant;
 use tokio::sync::mpsc;
 
 use super::News;
-use crate::checker::{Call, MAX_TOGETHER, TITLE, ToChecker};
+use crate::checker::{MAX_TOGETHER, TITLE, ToChecker};
 use crate::ipc::{Manner, start_self};
 use crate::os::clock;
 use crate::os::realtime::Starter;
@@ -35,8 +36,8 @@ pub(super) struct Checks {
     started: Option<Instant>,
     /// What this turn of the loop asks for.
     asked: Vec<ToChecker>,
-    /// The resources of the calls that are under way.
-    running: HashMap<u64, String>,
+    /// The calls that are under way.
+    running: HashMap<u64, Arc<Probe>>,
 }
 
 impl Checks {
@@ -55,13 +56,15 @@ impl Checks {
 
     pub(super) fn set_node(&mut self, node: &str) {
         node.clone_into(&mut self.node);
+        if self.checker.as_ref().is_some_and(|checker| !checker.is_closed()) {
+            self.asked.push(ToChecker::Node(self.node.clone()));
+        }
     }
 
     /// The script is to be called.
-    pub(super) fn call(&mut self, mut call: Call) {
-        call.node.clone_from(&self.node);
-        self.running.insert(call.id, call.resource.clone());
-        self.asked.push(ToChecker::Call(call));
+    pub(super) fn call(&mut self, id: u64, probe: Arc<Probe>) {
+        self.running.insert(id, Arc::clone(&probe));
+        self.asked.push(ToChecker::Call(id, probe));
     }
 
     /// Such a call is to be ended.
@@ -69,8 +72,8 @@ impl Checks {
         self.asked.push(ToChecker::End(id));
     }
 
-    /// The resource for which a call has ended.
-    pub(super) fn resource_of(&mut self, id: u64) -> Option<String> {
+    /// A call has ended; which it was.
+    pub(super) fn ended(&mut self, id: u64) -> Option<Arc<Probe>> {
         self.running.remove(&id)
     }
 
@@ -99,7 +102,7 @@ impl Checks {
         let pause = self.started.map_or(Duration::ZERO, |at| (at + RESTART_PAUSE).since(clock::now()));
         self.started = Some(clock::now() + pause);
         // The first into an empty line: there is room.
-        let _ = orders.try_send(vec![ToChecker::Setup(self.manner)]);
+        let _ = orders.try_send(vec![ToChecker::Setup(self.manner), ToChecker::Node(self.node.clone())]);
         self.checker = Some(orders);
         let (news, starter) = (self.news.clone(), Rc::clone(&self.starter));
         tokio::task::spawn_local(async move {
@@ -172,8 +175,8 @@ impl Life {
 
 fn calls_in(packet: &[ToChecker]) -> impl Iterator<Item = u64> {
     packet.iter().filter_map(|order| match order {
-        ToChecker::Call(call) => Some(call.id),
-        ToChecker::Setup(_) | ToChecker::End(_) => None,
+        ToChecker::Call(id, _) => Some(*id),
+        ToChecker::Setup(_) | ToChecker::Node(_) | ToChecker::End(_) => None,
     })
 }
 

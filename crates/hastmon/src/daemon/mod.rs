@@ -50,7 +50,6 @@ use self::sockets::Sockets;
 use self::trunks::Trunks;
 use self::votes::Votes;
 use self::workers::Workers;
-use crate::checker::Call;
 use crate::config_file::{LoadError, Source};
 use crate::os::alarm::Alarm;
 use crate::os::realtime::Starter;
@@ -239,8 +238,8 @@ impl Shell {
                     Input::Checked(checked) => {
                         for Checked { id, exit, took, .. } in checked {
                             // One that was ended, or never began, says nothing of how long the script takes.
-                            let resource = self.checks.resource_of(*id).filter(|_| matches!(exit, Exit::Code(_)));
-                            resource.into_iter().for_each(|name| self.events.note_statuses(&name, &[*took]));
+                            let probe = self.checks.ended(*id).filter(|_| matches!(exit, Exit::Code(_)));
+                            probe.into_iter().for_each(|probe| self.events.note_statuses(&probe.resource, &[*took]));
                         }
                     }
                     Input::Worker(id, ToDaemon::Report(report)) if !report.statuses.is_empty() => {
@@ -350,18 +349,14 @@ impl Shell {
                 Action::Order { id, order } => self.workers.order(id, order),
                 Action::Carry { id, lease, wake_at } => self.workers.carry(id, lease, wake_at),
                 Action::KillWorker(id) => self.workers.kill(id),
-                Action::OpenTrunk { id, address, not_there, key, timeout, greeting } => {
-                    self.trunks.open(id, (address, not_there), key, timeout, greeting);
-                }
+                Action::OpenTrunk(id, call) => self.trunks.open(id, call),
                 Action::SayOnTrunk { id, message } => {
                     if self.trunks.say(id, message) {
                         self.tell_self(Input::TrunkLost(id));
                     }
                 }
                 Action::CloseTrunk(id) => self.trunks.close(id),
-                Action::Check { id, resource, exec, limit, role, epoch } => {
-                    self.checks.call(Call { id, resource, exec, limit, node: String::new(), role, epoch });
-                }
+                Action::Check(id, probe) => self.checks.call(id, probe),
                 Action::EndCheck(id) => self.checks.end(id),
                 Action::Serve { worker, link, from, asks, answers, resuid } => {
                     let connections = self.callers.hand_over(asks, answers);

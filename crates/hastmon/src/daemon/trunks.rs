@@ -3,10 +3,9 @@
 use std::collections::HashMap;
 use std::net::IpAddr;
 use std::rc::Rc;
-use std::time::Duration;
 
-use hastmon_core::config::{Address, Key};
-use hastmon_core::daemon::{Input, TrunkId};
+use hastmon_core::config::Address;
+use hastmon_core::daemon::{Input, TrunkCall, TrunkId};
 use hastmon_core::ways::Reporter;
 use hastmon_core::wire::nv::List;
 use tokio::sync::mpsc;
@@ -38,15 +37,8 @@ impl Trunks {
         (self.dialer.source, self.dialer.own) = (source, literal(called));
     }
 
-    /// Opens a trunk with this greeting, and keeps it.
-    pub(super) fn open(
-        &mut self,
-        id: TrunkId,
-        (address, not_there): (Address, Vec<String>),
-        key: Option<Key>,
-        timeout: Duration,
-        greeting: List,
-    ) {
+    /// Opens a trunk, and keeps it.
+    pub(super) fn open(&mut self, id: TrunkId, TrunkCall { address, not_there, key, timeout, greeting }: TrunkCall) {
         let (outbox, unsent) = outbox(MAX_UNSENT);
         let (dialer, news) = (self.dialer.clone(), self.news.clone());
         let task = tokio::task::spawn_local(async move {

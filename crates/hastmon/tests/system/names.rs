@@ -127,14 +127,27 @@ fn nodes_with_both_versions_of_ip_are_connected_while_a_firewall_swallows_one() 
 
 #[test]
 fn nodes_that_get_new_addresses_beside_the_old_ones_may_lose_those_when_their_names_are_looked_up_again() {
+    lose_old_addresses(1);
+}
+
+#[test]
+fn so_may_nodes_with_so_many_resources_that_their_workers_do_not_call_again_by_themselves() {
+    lose_old_addresses(33);
+}
+
+fn lose_old_addresses(resources: usize) {
     let Some(lab) = Plan::new(&NODES).lease().own_names().and_then(Plan::hosts) else { return };
     write_config(&lab);
     let config = std::fs::read_to_string(lab.config()).unwrap();
     let everywhere = |text: String, node| text.replace(&format!("listen tcp4://{}", lab.listens(node)), "");
-    lab.write_config(&NODES.into_iter().fold(config, everywhere));
+    let section = &config[config.find("resource res").unwrap()..];
+    let more: String = (1..resources).map(|at| section.replace("resource res", &format!("resource r{at}"))).collect();
+    lab.write_config(&NODES.into_iter().fold(config + &more, everywhere));
     lab.write_names(&names(&lab), "");
     lab.start_all();
-    let (primary, _) = wait_well(&lab);
+    let all_run = || lab.running("a") + lab.running("b") == resources;
+    let is_well = |node| lab.ctl(node, &["status", "--probe"]).code == 0;
+    wait_for("all run, and could be taken over", || all_run() && NODES.into_iter().all(is_well));
     let on =
         |node, line: String| assert_eq!(run(lab.hosts().command(node, "sh").args(["-c", &line])).code, 0, "{line}");
     let new = |node| std::net::Ipv4Addr::from_bits(lab.ip(node).to_bits() + 10);
@@ -156,8 +169,9 @@ fn nodes_that_get_new_addresses_beside_the_old_ones_may_lose_those_when_their_na
         });
     }
     // Until the workers rest.
-    stays(LONG_ENOUGH, "it runs on", || lab.running(primary) == 1);
+    stays(LONG_ENOUGH, "all run on", all_run);
     NODES.into_iter().for_each(|node| on(node, format!("ip addr del {}/24 dev eth0", lab.ip(node))));
-    stays(LONG_ENOUGH, "it runs on", || lab.running(primary) == 1);
-    assert_eq!(lab.count(primary, "stop res"), 0);
+    stays(LONG_ENOUGH, "all run on", all_run);
+    wait_for("all are connected again", || NODES.into_iter().all(is_well));
+    assert!(lab.events().iter().all(|event| event.what != "down"));
 }

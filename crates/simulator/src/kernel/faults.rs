@@ -35,6 +35,8 @@ pub(crate) enum Fault {
     /// Nothing gets through from the first to the second.
     Cut(HostId, HostId),
     Heal(HostId, HostId),
+    /// Its connections die without a word: a firewall has forgotten them, or its address was taken away. New ones work.
+    Forget(HostId),
     /// What goes from the first to the second takes up to so much longer; zero: no longer.
     Slow(HostId, HostId, Duration),
     /// A busy machine: its timers fire up to so late; zero: in time again.
@@ -94,6 +96,7 @@ impl Fault {
             Self::LoseRecords(_) => Some("lost records"),
             Self::OldRecords(_) => Some("records put back"),
             Self::Cut(..) => Some("one-way cuts"),
+            Self::Forget(_) => Some("forgotten connections"),
             Self::Slow(_, _, extra) => (!extra.is_zero()).then_some("slow ways"),
             Self::Lag(_, late) => (!late.is_zero()).then_some("late timers"),
             Self::ResourceDies(_) => Some("deaths of the resource"),

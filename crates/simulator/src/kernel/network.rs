@@ -45,6 +45,8 @@ pub(crate) struct End {
     held: Vec<Packet>,
     /// Something was sent from here to a host without power.
     unheard: bool,
+    /// Nothing arrives here any more, and nobody is told.
+    is_forgotten: bool,
 }
 
 /// What was held while a way was cut is sent again within this time after it is whole.
@@ -72,6 +74,7 @@ impl Kernel {
             arrives: self.now,
             held: Vec::new(),
             unheard: false,
+            is_forgotten: false,
         };
         let other = End {
             host: peer_host,
@@ -85,6 +88,7 @@ impl Kernel {
             arrives: self.now,
             held: Vec::new(),
             unheard: false,
+            is_forgotten: false,
         };
         self.ends.extend([(near, end), (far, other)]);
         self.transmit(near, far, peer_host, Packet::Syn);
@@ -164,6 +168,9 @@ impl Kernel {
             self.arrives_nowhere(from, host, &packet);
             return;
         };
+        if end.is_forgotten {
+            return;
+        }
         let is_cut = self.cuts.contains(&(end.peer_host, host));
         if is_cut || !end.held.is_empty() || !power {
             end.held.push(packet);
@@ -215,7 +222,7 @@ impl Kernel {
     /// At a host that knows nothing of the connection (any more): it says so, if it has power.
     fn arrives_nowhere(&mut self, from: EndId, host: HostId, packet: &Packet) {
         let power = self.host(host).up;
-        let Some(sender) = self.ends.get_mut(&from) else { return };
+        let Some(sender) = self.ends.get_mut(&from).filter(|sender| !sender.is_forgotten) else { return };
         if !power {
             sender.unheard = true;
         } else if !matches!(packet, Packet::Reset | Packet::Fin) {
@@ -226,6 +233,17 @@ impl Kernel {
 
     pub(crate) fn cut(&mut self, from: HostId, to: HostId) {
         self.cuts.insert((from, to));
+    }
+
+    /// All connections that a host has made or accepted die without a word. New ones work.
+    pub(crate) fn forget_connections(&mut self, host: HostId) {
+        let is_made = |end: &End| self.ends.get(&end.peer).is_some_and(|peer| peer.owner.is_some());
+        let of_host = self.ends.iter().filter(|(_, end)| end.host == host || end.peer_host == host);
+        let made: Vec<EndId> =
+            of_host.filter(|(_, end)| end.owner.is_some() && is_made(end)).map(|(id, _)| *id).collect();
+        for id in made {
+            self.ends.entry(id).and_modify(|end| end.is_forgotten = true);
+        }
     }
 
     /// What is sent from now on takes up to `extra` longer.

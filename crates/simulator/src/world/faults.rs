@@ -51,6 +51,7 @@ impl World {
             Fault::Slew(host, ppm) => self.kernel.host_mut(host).clock.slew_ppm = ppm,
             Fault::Cut(from, to) => self.kernel.cut(from, to),
             Fault::Heal(from, to) => self.kernel.heal(from, to),
+            Fault::Forget(host) => self.kernel.forget_connections(host),
             Fault::Slow(from, to, extra) => self.kernel.slow_down(from, to, extra),
             Fault::Lag(host, late) => self.kernel.host_mut(host).lateness = late.max(LATENESS),
             Fault::ResourceDies(host) => self.kernel.set_runs(host, false, "it died"),

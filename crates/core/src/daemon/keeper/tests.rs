@@ -92,7 +92,7 @@ fn rest(mut bench: DaemonBench, role: Role, duties: &Duties) -> DaemonBench {
 
 fn opened(bench: &DaemonBench) -> Vec<TrunkId> {
     let open = |action: &Action| match action {
-        Action::OpenTrunk { id, .. } => Some(*id),
+        Action::OpenTrunk(id, _) => Some(*id),
         _ => None,
     };
     bench.actions.iter().filter_map(open).collect()
@@ -119,7 +119,7 @@ fn said(bench: &DaemonBench) -> Vec<(TrunkId, Sessions)> {
 /// The calls of `status` that were asked for since the last look.
 fn checks(bench: &DaemonBench) -> Vec<u64> {
     let check = |action: &Action| match action {
-        Action::Check { id, .. } => Some(*id),
+        Action::Check(id, _) => Some(*id),
         _ => None,
     };
     bench.actions.iter().filter_map(check).collect()
@@ -295,6 +295,51 @@ fn among_few_resources_a_trunk_is_given_up_after_the_timeout() {
     assert!(is_closed(&bench));
 }
 
+/// A heartbeat that nobody answers: what was said, and the second trunks.
+fn silence(bench: &mut DaemonBench) -> (Vec<(TrunkId, Sessions)>, Vec<TrunkId>) {
+    bench.wait(s(1));
+    ended(bench, 0);
+    let asked = said(bench);
+    bench.wait(ms(499));
+    assert_eq!(opened(bench), []);
+    bench.wait(ms(1));
+    let second = opened(bench);
+    bench.take();
+    (asked, second)
+}
+
+fn closed(bench: &DaemonBench) -> Vec<TrunkId> {
+    let closed = |action: &Action| if let Action::CloseTrunk(id) = action { Some(*id) } else { None };
+    bench.actions.iter().filter_map(closed).collect()
+}
+
+#[test]
+fn a_second_trunk_that_answers_first_carries_the_leases_and_the_workers_call_again_in_turn() {
+    let mut bench = resting(Role::Primary);
+    let began = bench.now + s(1);
+    let (asked, second) = silence(&mut bench);
+    crowd(&mut bench);
+    bench.give(Input::TrunkUp(second[0]));
+    assert_eq!((closed(&bench), said(&bench)), ([asked[0].0].to_vec(), [(second[0], asked[0].1.clone())].to_vec()));
+    answer(&mut bench, second[0], asked[0].1.round, &[]);
+    assert_eq!(carried(&bench)[0].0.until, began + s(3), "it counts from the first question");
+    assert_eq!(bench.orders(), [], "it is not its turn");
+    while bench.orders().is_empty() && bench.now < began + s(5) {
+        bench.take();
+        beat(&mut bench, 0);
+    }
+    assert_eq!(bench.orders().get(1), Some(&Order::CallAgain(of("b"))));
+}
+
+#[test]
+fn a_node_that_is_only_slow_keeps_its_trunk_and_nobody_wakes() {
+    let mut bench = resting(Role::Primary);
+    let (asked, second) = silence(&mut bench);
+    asked.iter().for_each(|(trunk, again)| answer(&mut bench, *trunk, again.round, &[]));
+    second.iter().for_each(|trunk| bench.give(Input::TrunkUp(*trunk)));
+    assert_eq!((closed(&bench), bench.orders(), second.len()), (second, Vec::new(), 2));
+}
+
 #[test]
 fn who_is_woken_hears_until_when_its_lease_has_been_renewed() {
     let mut bench = resting(Role::Primary);
@@ -337,7 +382,7 @@ fn a_holder_that_sleeps_through_the_end_of_its_lease_is_replaced() {
         assert!(bench.now < until + ms(200), "nobody has renewed it");
         bench.wait(ms(20));
         ended(&mut bench, 0);
-        bench.actions.retain(|action| !matches!(action, Action::Check { .. }));
+        bench.actions.retain(|action| !matches!(action, Action::Check(..)));
     }
     assert!(bench.now < until, "there is time to stop what runs");
 }

@@ -269,10 +269,10 @@ impl Fuzz {
                 | Action::Tell { .. }
                 | Action::Record { .. }
                 | Action::RecordPause { .. }
-                | Action::OpenTrunk { .. }
+                | Action::OpenTrunk(..)
                 | Action::SayOnTrunk { .. }
                 | Action::CloseTrunk(_)
-                | Action::Check { .. }
+                | Action::Check(..)
                 | Action::Carry { .. }
                 | Action::Fence { .. }
                 | Action::EndFence { .. }

@@ -3,11 +3,12 @@
 
 use super::Members;
 use super::member::{Link, Member};
+use crate::config::Address;
 use crate::fence::is_fenced_pair;
 use crate::time::{Duration, Instant};
 use crate::worker::base::Base;
 
-/// An answer is waited for this part of a heartbeat first: a worker that rests wakes half a heartbeat before the end of its lease.
+/// An answer is waited for this part of a heartbeat first: a worker whose daemon hangs wakes half a heartbeat before the end of its lease.
 const WAIT_PARTS: u32 = 8;
 /// But no less than this: a busy machine is late by as much.
 const LEAST_WAIT: Duration = Duration::from_millis(50);
@@ -20,7 +21,7 @@ impl Members {
         let ends = match self.lease_ends().filter(|_| may_call)? {
             // Of two nodes the lease goes on, and the other one is turned off then.
             ends if is_fenced_pair(&base.resource) => ends.min(member.heard_at + base.resource.lease),
-            // Among many resources silence is of a busy machine, as a rule, and handshakes would make it busier.
+            // Among many resources silence is of a busy machine, as a rule, and handshakes would make it busier. The main daemon tries it once for all.
             _ if base.spacing.is_one_of_many() => return None,
             ends => ends,
         };
@@ -29,6 +30,14 @@ impl Members {
 
     pub(super) fn next_call_beside(&self, base: &Base) -> Option<Instant> {
         self.list.iter().filter_map(|member| self.beside_at(base, member)).min()
+    }
+
+    /// The main daemon has found out that the connections to this address are dead.
+    pub(crate) fn call_again(&mut self, base: &mut Base, address: &Address) {
+        let is_dead = |member: &&mut Member| member.address == *address && member.is_up() && member.next.is_none();
+        if let Some(member) = self.list.iter_mut().find(is_dead).filter(|_| base.ending.is_none()) {
+            member.call_next(base);
+        }
     }
 
     pub(super) fn call_beside(&mut self, now: Instant, base: &mut Base) {
