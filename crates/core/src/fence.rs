@@ -45,19 +45,19 @@ pub struct Testimony {
     /// Who has renewed the vote of another node, as that says.
     #[serde(default)]
     holder: Option<String>,
-    /// How many say whom they miss.
-    witnesses: usize,
+    /// Those that say whom they miss.
+    witnesses: Vec<String>,
     missed: BTreeMap<String, MissedBy>,
 }
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct MissedBy {
     /// The highest epoch for which it has got a vote.
     epoch: u64,
-    /// How many say so,
-    nodes: usize,
-    /// and of those how many have been in touch with this node for a whole lease. After an outage all miss all.
-    sure: usize,
+    /// Those that say so,
+    nodes: Vec<String>,
+    /// and those of them that have been in touch with this node for a whole lease. After an outage all miss all.
+    sure: Vec<String>,
     is_fenced: bool,
 }
 
@@ -85,7 +85,7 @@ impl Testimony {
             if heard.bound_holds && testimony.holder.is_none() {
                 testimony.holder.clone_from(&heard.bound);
             }
-            testimony.witnesses += usize::from(heard.misses.is_some());
+            testimony.witnesses.extend(heard.misses.is_some().then(|| node.to_string()));
             // Who hears a primary asks at every third heartbeat: by now the others may hear whom they missed then.
             if now.since(answered) > settings.heartbeat_interval * 3 / 2 {
                 continue;
@@ -93,8 +93,8 @@ impl Testimony {
             for missed in heard.misses.clone().unwrap_or_else(|| missed_by_older(heard, settings)) {
                 let by = testimony.missed.entry(missed.node).or_default();
                 by.epoch = by.epoch.max(missed.epoch);
-                by.nodes += 1;
-                by.sure += usize::from(now.since(since) >= settings.lease);
+                by.nodes.push(node.to_string());
+                by.sure.extend((now.since(since) >= settings.lease).then(|| node.to_string()));
                 by.is_fenced |= missed.is_fenced;
             }
         }
@@ -201,6 +201,18 @@ pub(crate) struct View<'a> {
     /// How many others would take over before it.
     pub(crate) rank: u32,
     pub(crate) rivals: &'a Rivals,
+}
+
+impl View<'_> {
+    /// What the others say of a node.
+    fn missed(&self, node: &str) -> Option<&MissedBy> {
+        self.testimony?.missed.get(node)
+    }
+
+    /// How many of these count. While the nodes are changed a worker hears some that do not vote here yet.
+    fn count(&self, nodes: Option<&Vec<String>>) -> usize {
+        nodes.into_iter().flatten().filter(|node| self.voters.contains(node)).count()
+    }
 }
 
 /// What follows for the nodes that are missed.
@@ -393,9 +405,10 @@ impl Fence {
         };
         let mut decision = Decision::default();
         for (node, job) in &mut self.jobs {
-            let by = view.testimony.and_then(|told| told.missed.get(node)).copied().unwrap_or_default();
+            let by = view.missed(node);
             // Who is alone now does not know whether the others hear it again.
-            let is_missed = is_pair(view.voters.len()) || 1 + by.nodes >= view.voters.majority();
+            let is_missed =
+                is_pair(view.voters.len()) || 1 + view.count(by.map(|by| &by.nodes)) >= view.voters.majority();
             match &mut job.stage {
                 Stage::Due(_) if just_off.contains(node) => {
                     (job.stage, job.told) = (Stage::Off(now), now);
@@ -407,7 +420,7 @@ impl Fence {
                     *at = job.slot.as_mut().map_or(now + view.settings.heartbeat_interval, |slot| next_slot(now, slot));
                 }
                 // It may be by another node.
-                Stage::Due(at) if by.is_fenced || !is_missed || view.testimony.is_none() => {
+                Stage::Due(at) if by.is_some_and(|by| by.is_fenced) || !is_missed || view.testimony.is_none() => {
                     *at = now + view.settings.heartbeat_interval
                 }
                 Stage::Due(_) => {
@@ -427,16 +440,15 @@ impl Fence {
             // Who has just begun and never heard it knows nothing of it: two nodes that are cut off would switch each other off for ever.
             return (other.is_known && !other.has_left).then(|| other.epoch.unwrap_or_default());
         }
-        let by = view.testimony.and_then(|told| told.missed.get(node)).copied().unwrap_or_default();
-        let epoch = other.epoch.into_iter().chain((by.epoch > 0).then_some(by.epoch)).max()?;
-        (1 + by.sure >= view.voters.majority()).then_some(epoch)
+        let by = view.missed(node);
+        let epoch = other.epoch.into_iter().chain(by.map(|by| by.epoch).filter(|epoch| *epoch > 0)).max()?;
+        (1 + view.count(by.map(|by| &by.sure)) >= view.voters.majority()).then_some(epoch)
     }
 
     /// Whether what was found out before may still be so: nobody says otherwise.
     fn may_be_gone(&self, now: Instant, view: &View<'_>, node: &str) -> bool {
-        let heard_by = view
-            .testimony
-            .map_or(0, |told| told.witnesses.saturating_sub(told.missed.get(node).map_or(0, |by| by.nodes)));
+        let witnesses = view.count(view.testimony.map(|told| &told.witnesses));
+        let heard_by = witnesses.saturating_sub(view.count(view.missed(node).map(|by| &by.nodes)));
         let may_miss = view.voters.len().saturating_sub(1 + heard_by);
         self.is_silent(now, view.settings, node) && (is_pair(view.voters.len()) || may_miss >= view.voters.majority())
     }

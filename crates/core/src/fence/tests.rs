@@ -75,9 +75,12 @@ impl Node {
 
     /// So many others miss `b`, and so many hear it.
     fn told(&mut self, missing: usize, hearing: usize) {
-        let by = MissedBy { epoch: 4, nodes: missing, sure: missing, is_fenced: false };
+        let others = self.voters.iter().filter(|node| !["a", "b"].contains(node)).map(ToString::to_string);
+        let witnesses: Vec<String> = others.take(missing + hearing).collect();
+        let nodes = witnesses[..missing].to_vec();
+        let by = MissedBy { epoch: 4, sure: nodes.clone(), nodes, is_fenced: false };
         let missed = (missing > 0).then(|| ("b".to_string(), by)).into_iter().collect();
-        self.testimony = Testimony { witnesses: missing + hearing, missed, ..Testimony::default() };
+        self.testimony = Testimony { witnesses, missed, ..Testimony::default() };
     }
 }
 
@@ -119,6 +122,14 @@ fn nobody_is_fenced_who_is_heard_or_has_said_goodbye_or_never_had_a_vote() {
         }
         assert_eq!(node.wait(s(9)), [], "{number}");
     }
+}
+
+#[test]
+fn a_new_node_that_does_not_vote_yet_makes_no_majority_that_misses_the_holder() {
+    let mut node = Node::of(&["b", "c", "d"]);
+    node.told(1, 1);
+    node.voters = Node::new(&["b", "d"]).voters;
+    assert_eq!(node.wait(s(9)), [], "c misses it, and d hears it");
 }
 
 #[test]
@@ -282,7 +293,7 @@ fn after_an_outage_a_witness_counts_when_it_has_been_heard_for_a_whole_lease() {
     let of = |heard: &Heard, after| {
         let witness = Witness { node: "c", since: START, answered: START + after, heard: Some(heard) };
         let testimony = Testimony::of(START + after, &settings, [witness].into_iter());
-        testimony.missed.get("b").map(|by| (by.nodes, by.sure))
+        testimony.missed.get("b").map(|by| (by.nodes.len(), by.sure.len()))
     };
     assert_eq!((of(&heard, ms(2_999)), of(&heard, s(3))), (Some((1, 0)), Some((1, 1))));
     let old = Witness { node: "c", since: START, answered: START + s(10), heard: Some(&heard) };
