@@ -36,7 +36,7 @@ pub const MAX_LEFT_OVER_FOR_STOP: usize = 8;
 const LEAST_BUDGET: Duration = Duration::from_millis(1);
 
 /// An event that the exec script is called for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, IntoStaticStr, VariantNames)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, strum::Display, IntoStaticStr, VariantNames)]
 #[serde(rename_all = "lowercase")]
 #[strum(serialize_all = "lowercase")]
 pub enum Hook {
@@ -89,12 +89,6 @@ impl Hook {
     /// Only tells the script of something: its end changes no state.
     pub(crate) const fn is_notice(self) -> bool {
         matches!(self, Self::Connect | Self::Disconnect | Self::Complain)
-    }
-}
-
-impl fmt::Display for Hook {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.name())
     }
 }
 

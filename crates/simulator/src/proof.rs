@@ -443,13 +443,13 @@ fn mutate(plan: &Plan, name: &str) -> ExitCode {
     use hastmon_core::lease::rules::{Rule, switch_off};
     let mut missed = 0;
     // Each in turn: those between commas; together: those between plus signs.
-    let of_name = |name: &str| Rule::ALL.into_iter().find(|rule| format!("{rule:?}") == name);
+    let of_name = |name: &str| Rule::ALL.iter().copied().find(|rule| format!("{rule:?}") == name);
     let named = |names: &str| names.split('+').map(of_name).collect::<Option<Vec<Rule>>>();
     let chosen = match name {
         "all" => {
             // Either of these two keeps a release that comes late from doing harm.
             let twins = [Rule::OldRelease, Rule::CloseOlder];
-            let others = Rule::ALL.into_iter().filter(|rule| !twins.contains(rule));
+            let others = Rule::ALL.iter().copied().filter(|rule| !twins.contains(rule));
             Some(others.map(|rule| vec![rule]).chain([twins.to_vec()]).collect::<Vec<_>>())
         }
         names => names.split(',').map(named).collect(),

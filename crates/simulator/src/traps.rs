@@ -149,6 +149,6 @@ fn new_majority(world: &mut World) {
 
 #[test]
 fn with_all_rules_each_story_ends_well() {
-    let broken: Vec<_> = Rule::ALL.into_iter().filter_map(spring).collect();
+    let broken: Vec<_> = Rule::ALL.iter().copied().filter_map(spring).collect();
     assert_eq!(broken, vec![Vec::<String>::new(); 7]);
 }

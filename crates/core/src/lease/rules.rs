@@ -2,7 +2,7 @@
 //! finds out; in any other build each is in force, and this page is nothing to the compiler.
 
 /// A rule of `voter.rs`, `claim.rs`, or of those who act for them.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::VariantArray)]
 #[repr(u8)]
 pub enum Rule {
     /// A vote that is bound to one node is refused to all others.
@@ -65,36 +65,7 @@ pub enum Rule {
 
 impl Rule {
     /// All of them.
-    pub const ALL: [Self; 28] = [
-        Self::Bound,
-        Self::Epochs,
-        Self::Drift,
-        Self::Renewal,
-        Self::OldRelease,
-        Self::RecordFirst,
-        Self::NotRecorded,
-        Self::RecordBinds,
-        Self::LostRecord,
-        Self::SameVoters,
-        Self::PendingVoters,
-        Self::VotersRecorded,
-        Self::EpochsOfSteps,
-        Self::Majority,
-        Self::CountFromAsking,
-        Self::NewTerms,
-        Self::StartInside,
-        Self::StopAtEnd,
-        Self::MakeWay,
-        Self::KillAtEnd,
-        Self::StopThenRelease,
-        Self::KeepUntil,
-        Self::KeepVotes,
-        Self::ReplaceFrozen,
-        Self::CloseOlder,
-        Self::KeptBinds,
-        Self::KeptMajority,
-        Self::PauseEnds,
-    ];
+    pub const ALL: &[Self] = <Self as strum::VariantArray>::VARIANTS;
 }
 
 /// Whether a rule is switched off.

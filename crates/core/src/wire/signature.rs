@@ -6,7 +6,6 @@
 use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
-use core::fmt;
 use core::net::SocketAddr;
 use core::str::FromStr;
 
@@ -23,7 +22,7 @@ use super::nv::List;
 pub const MAX_CLOCK_SKEW_S: u64 = 10;
 
 /// The hash of a `key`. None of them is broken in a way that matters here; none makes a MAC of this construction.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, strum::IntoStaticStr)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, strum::Display, strum::IntoStaticStr)]
 #[serde(rename_all = "UPPERCASE")]
 #[strum(serialize_all = "UPPERCASE")]
 pub enum Algorithm {
@@ -44,12 +43,6 @@ impl Algorithm {
     /// The name in the configuration.
     pub fn as_str(self) -> &'static str {
         self.into()
-    }
-}
-
-impl fmt::Display for Algorithm {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(self.as_str())
     }
 }
 
