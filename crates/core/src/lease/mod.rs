@@ -39,7 +39,9 @@
 //! majority of those before, and of two nodes one may hold it alone while the other is off, which is free when it comes back. A
 //! configuration that was changed while the node was down is taken step by step in the same way; a single step also while a lease is held.
 //!
-//! **From two nodes to three.** Of two either may go on alone, by a fence script, so the one that has a third in its file and that third are no majority
+//! **Two nodes.** One is turned off, and its vote counted as given, only by a daemon that has heard it say that it has the same two in force.
+//!
+//! **From two nodes to three.** Of two either may go on alone, by a fence script or because the other has said that it ends, so the one that has a third in its file and that third are no majority
 //! that meets it. A node takes that step only when the other one has said that it has the new voters, too; and a node that says so stands in for
 //! nobody any more. A primary says so last, and goes on as one of two until then.
 

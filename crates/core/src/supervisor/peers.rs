@@ -11,7 +11,7 @@ use crate::config::{Address, Resource};
 use crate::daemon::action::Action;
 use crate::daemon::ids::{ConnId, WorkerId};
 use crate::event::Event;
-use crate::fence::{Fence, is_fenced_pair, is_pair, outgrows_pair};
+use crate::fence::{Fence, is_pair, outgrows_pair};
 use crate::fitness::Unfit;
 use crate::lease::record::Record;
 use crate::lease::rules::{Rule, is_off};
@@ -219,7 +219,7 @@ impl Peers {
         if let Some(voter) = &mut self.voter {
             voter.note_epoch(highest);
             let voters = Voters::of(settings);
-            if is_fenced_pair(before) && outgrows_pair(voter.voters().len(), voters.len()) {
+            if is_pair(before.nodes.len()) && outgrows_pair(voter.voters().len(), voters.len()) {
                 voter.propose(voters);
             } else {
                 voter.reconfigure(now, voters);

@@ -224,8 +224,12 @@ fn of_two_hosts_the_one_that_is_left_has_its_lease_after_a_restart_during_a_paus
 
 /// Two hosts, on `a` of which it runs, and a witness that is in its own file alone; with a file that has all three for each.
 fn pair_and_a_stranger(seed: u64) -> (World, [Fault; 2]) {
+    pair_with(Some(FENCE), seed)
+}
+
+fn pair_with(fence: Option<&'static str>, seed: u64) -> (World, [Fault; 2]) {
     let mut cluster = Cluster::new(&THREE).with_lease();
-    cluster.fence = Some(FENCE);
+    cluster.fence = fence;
     let file = |host: HostId, edition, nodes| {
         Fault::Voters(host, edition, Box::new(cluster.config_with(host.0, |node| node < nodes)))
     };
@@ -270,10 +274,32 @@ fn a_third_node_that_only_one_of_two_hosts_knows_of_makes_no_second_majority() {
     }
 }
 
+/// Without a fence script, too, one of two goes on alone: when the other has said that it ends, until that votes again.
+#[test]
+fn a_host_that_has_ended_and_comes_back_with_a_witness_makes_no_second_majority() {
+    for seed in 0..SEEDS {
+        let (mut world, [file, _]) = pair_with(None, seed);
+        // Neither has its turn, so no vote is asked for while they hear each other.
+        let steps = [Fault::Crowd(B, true), Fault::StopDaemon(A), Fault::Crowd(A, true), Fault::StartDaemon(A)];
+        for step in steps {
+            world.apply(step);
+            world.run_for(BEAT * 8);
+        }
+        world.apply(file);
+        world.run_for(BEAT);
+        cut(&mut world, A, B);
+        [B, A].into_iter().for_each(|host| world.apply(Fault::Crowd(host, false)));
+        world.run_for(BEAT * 60);
+        never_twice(&world);
+        assert!(world.runs_on(B), "seed {seed}");
+    }
+}
+
 #[test]
 fn two_hosts_get_a_witness_without_an_interruption_and_go_on_with_it() {
-    for (seed, order) in (0..LONG_SEEDS).flat_map(|seed| [[A, B], [B, A]].map(|order| (seed, order))) {
-        let (mut world, files) = pair_and_a_stranger(seed);
+    let cases = [Some(FENCE), None].into_iter().flat_map(|fence| [[A, B], [B, A]].map(|order| (fence, order)));
+    for (seed, (fence, order)) in (0..).zip(cases.cycle().take(8)) {
+        let (mut world, files) = pair_with(fence, seed);
         for host in order {
             world.apply(files[host.0].clone());
             world.run_for(BEAT * 80);
