@@ -303,7 +303,7 @@ fn a_primarys_worker_that_is_frozen_is_killed_before_its_lease_ends() {
 }
 
 #[test]
-fn a_silent_worker_that_is_one_of_many_has_until_the_end_of_its_lease() {
+fn a_silent_worker_that_is_one_of_many_has_until_a_while_after_the_end_of_its_lease() {
     for (others, is_killed_early) in [(0, true), (40, false)] {
         let mut config = lease_config(&["b", "c"], "", "");
         let first = config.resources[0].clone();
@@ -317,7 +317,11 @@ fn a_silent_worker_that_is_one_of_many_has_until_the_end_of_its_lease() {
         let killed = |bench: &DaemonBench| bench.actions.iter().any(|action| matches!(action, Action::KillWorker(_)));
         bench.wait(ms(1_999));
         assert_eq!(killed(&bench), is_killed_early, "beside {others}");
-        bench.wait(ms(100));
+        // When all have lost their leases at once they are late, and those in their places would stop too late.
+        let budget = first.last_budget();
+        bench.wait(budget / 4);
+        assert_eq!(killed(&bench), is_killed_early, "beside {others}");
+        bench.wait(ms(2));
         assert!(killed(&bench), "beside {others}");
     }
 }

@@ -25,6 +25,8 @@ const MIN_SILENCE: Duration = Duration::from_secs(2);
 pub(super) const LONGEST_START: Duration = Duration::from_secs(60);
 /// The report that a worker stops at the end of its lease may take this part of a heartbeat to be heard.
 const END_GRACE_PARTS: u32 = 16;
+/// That of one of many may take this part of the time that its end has.
+const MANY_GRACE_PARTS: u32 = 4;
 /// A worker that rests has said that it is awake this part of a heartbeat before the end of its lease, if nobody has renewed that.
 const EARLY_PARTS: u32 = 4;
 
@@ -98,10 +100,13 @@ impl Supervisor {
         // One that rests need not say anything before that, and wakes by itself in time. With short heartbeats nobody can tell how late it is.
         let early = self.settings.heartbeat_interval / EARLY_PARTS;
         let (silence, end) = match self.latest.rests {
+            // One of many is more likely late than frozen, and another in its place would be later still: all of them may have lost their leases at once.
+            rests if self.latest.is_one_of_many => {
+                let grace = grace.max(self.settings.last_budget() / MANY_GRACE_PARTS);
+                (Some(self.latest.replace_at).filter(|_| rests != Rests::Sleeps), end.map(|until| until + grace))
+            }
             Rests::Sleeps if early >= MIN_REPLACE / 2 => (None, end.map(|until| until - early)),
             Rests::Sleeps => (None, end.map(|until| until + grace)),
-            // One of many is more likely late than frozen, and another in its place would be later still.
-            _ if self.latest.is_one_of_many => (Some(self.latest.replace_at), end.map(|until| until + grace)),
             // Its last word may be much younger than its last renewal.
             Rests::No | Rests::Asked => {
                 let in_time = |until: Instant| (until - early).max(self.word_is_overdue_at()).min(until + grace);
