@@ -61,6 +61,8 @@ pub(crate) struct Keeper {
     pub(super) trunks: Trunks,
     checks: Backlog,
     last_id: u64,
+    /// When the trunks are tried next for holders that are awake.
+    tries_at: Option<Instant>,
     /// Those that rest no more, and whose supervisors do not know yet.
     woken: Vec<WorkerId>,
 }
@@ -326,12 +328,19 @@ impl Keeper {
     }
 
     pub(crate) fn next_deadline(&self) -> Option<Instant> {
-        self.agenda.first().map(|(due, _)| *due).into_iter().chain(self.trunks.next_deadline()).min()
+        self.agenda
+            .first()
+            .map(|(due, _)| *due)
+            .into_iter()
+            .chain(self.trunks.next_deadline())
+            .chain(self.tries_at)
+            .min()
     }
 
     /// Does what is due.
     pub(crate) fn on_timer(&mut self, resources: &mut Resources, cx: &mut Context<'_>) {
         self.trunks.mind_silence(cx);
+        self.try_trunks(resources, cx);
         if self.agenda.first().is_none_or(|(due, _)| *due > cx.now) {
             return;
         }
@@ -368,6 +377,25 @@ impl Keeper {
         for (trunk, sessions) in said {
             self.trunks.say(cx, trunk, &sessions);
         }
+    }
+
+    /// Holders that are awake, and many, do not call beside a silent connection. So something is said over the trunks at each heartbeat though nobody
+    /// rests: their silence tells of all connections.
+    fn try_trunks(&mut self, resources: &Resources, cx: &mut Context<'_>) {
+        if self.tries_at.is_some_and(|at| cx.now < at) {
+            return;
+        }
+        let is_needed = cx.common.has_many() && self.kept.len() < resources.len();
+        self.tries_at = resources.shortest_heartbeat().filter(|_| is_needed).map(|heartbeat| cx.now + heartbeat);
+        if !is_needed {
+            return;
+        }
+        let (mut trunks, now) = (BTreeSet::new(), cx.now);
+        for supervisor in resources.iter().filter(|supervisor| supervisor.holds_awake(now)) {
+            let (settings, me) = (supervisor.settings(), supervisor.peers().me());
+            trunks.extend(supervisor.reached().filter_map(|to| self.trunks.to(cx, to, settings, me, |_| true)));
+        }
+        trunks.into_iter().for_each(|trunk| self.trunks.say(cx, trunk, &[]));
     }
 
     /// Has `status` called for a worker, if it would call it.

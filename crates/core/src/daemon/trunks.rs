@@ -198,7 +198,7 @@ impl Trunks {
     }
 
     pub(super) fn say(&mut self, cx: &mut Context<'_>, id: TrunkId, said_for: &[(WorkerId, u64)]) {
-        for said_for in said_for.chunks(MAX_SESSIONS) {
+        for said_for in said_for.chunks(MAX_SESSIONS).chain(said_for.is_empty().then_some(said_for)) {
             self.last_round += 1;
             let round = Round { trunk: id, began: cx.now, said_for: said_for.to_vec() };
             cx.out.push(round.say(self.last_round));

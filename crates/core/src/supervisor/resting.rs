@@ -68,6 +68,18 @@ impl Supervisor {
         }
     }
 
+    /// Its worker holds the lease, and renews it by itself.
+    pub(crate) fn holds_awake(&self, now: Instant) -> bool {
+        self.latest.rests == Rests::No && self.lease_until.is_some_and(|until| now < until)
+    }
+
+    /// The addresses of the nodes that its worker reaches.
+    pub(crate) fn reached(&self) -> impl Iterator<Item = &Address> {
+        let reaches =
+            |node: &str| self.lease_report().is_some_and(|lease| lease.in_force.iter().any(|(of, _)| of == node));
+        self.settings.addresses().filter(move |to| self.settings.node_at(to).is_some_and(reaches))
+    }
+
     /// The connections to this address have died without a word.
     pub(crate) fn call_again(&self, cx: &mut Context<'_>, address: &Address) {
         if self.settings.addresses().any(|to| to == address) {

@@ -127,15 +127,20 @@ fn nodes_with_both_versions_of_ip_are_connected_while_a_firewall_swallows_one() 
 
 #[test]
 fn nodes_that_get_new_addresses_beside_the_old_ones_may_lose_those_when_their_names_are_looked_up_again() {
-    lose_old_addresses(1);
+    lose_old_addresses(1, false);
 }
 
 #[test]
 fn so_may_nodes_with_so_many_resources_that_their_workers_do_not_call_again_by_themselves() {
-    lose_old_addresses(33);
+    lose_old_addresses(33, false);
 }
 
-fn lose_old_addresses(resources: usize) {
+#[test]
+fn and_so_they_may_while_those_workers_are_awake() {
+    lose_old_addresses(33, true);
+}
+
+fn lose_old_addresses(resources: usize, are_awake: bool) {
     let Some(lab) = Plan::new(&NODES).lease().own_names().and_then(Plan::hosts) else { return };
     write_config(&lab);
     let config = std::fs::read_to_string(lab.config()).unwrap();
@@ -170,6 +175,11 @@ fn lose_old_addresses(resources: usize) {
     }
     // Until the workers rest.
     stays(LONG_ENOUGH, "all run on", all_run);
+    if are_awake {
+        for command in ["pause", "resume"] {
+            wait_for(command, || lab.ctl("a", &[command, "all"]).code == 0);
+        }
+    }
     NODES.into_iter().for_each(|node| on(node, format!("ip addr del {}/24 dev eth0", lab.ip(node))));
     stays(LONG_ENOUGH, "all run on", all_run);
     wait_for("all are connected again", || NODES.into_iter().all(is_well));
