@@ -72,7 +72,13 @@ pub(crate) struct Witness<'a> {
 }
 
 impl Testimony {
-    pub(crate) fn of<'a>(now: Instant, settings: &Resource, others: impl Iterator<Item = Witness<'a>>) -> Self {
+    /// `voters`: the digest of those that are counted here.
+    pub(crate) fn of<'a>(
+        now: Instant,
+        settings: &Resource,
+        voters: u64,
+        others: impl Iterator<Item = Witness<'a>>,
+    ) -> Self {
         let mut testimony = Self::default();
         let grain = u64::try_from((settings.heartbeat_interval / ROUND_PARTS).as_nanos()).unwrap_or(u64::MAX).max(1);
         for Witness { node, since, answered, heard } in others {
@@ -84,6 +90,10 @@ impl Testimony {
             }
             if heard.bound_holds && testimony.holder.is_none() {
                 testimony.holder.clone_from(&heard.bound);
+            }
+            // It would not vote with this node, and the holder may have a majority of the nodes that it counts.
+            if heard.counts_others_than(voters) {
+                continue;
             }
             testimony.witnesses.extend(heard.misses.is_some().then(|| node.to_string()));
             // Who hears a primary asks at every third heartbeat: by now the others may hear whom they missed then.
@@ -303,6 +313,11 @@ impl Fence {
     /// A pause is over: until now a node may have been away on purpose.
     pub(crate) fn listen_anew(&mut self, now: Instant) {
         self.others.values_mut().for_each(|other| other.heard = now);
+    }
+
+    /// The daemon of a node has turned the worker away: that host is well, whatever its file lacks.
+    pub(crate) fn note_refusal(&mut self, now: Instant, is_refused_by: impl Fn(&str) -> bool) {
+        self.others.iter_mut().filter(|(node, _)| is_refused_by(node)).for_each(|(_, other)| other.heard = now);
     }
 
     /// The worker has reported. When others have answered is true however old it is.

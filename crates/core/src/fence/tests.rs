@@ -292,13 +292,14 @@ fn after_an_outage_a_witness_counts_when_it_has_been_heard_for_a_whole_lease() {
     let heard = peer.answer(1, None);
     let of = |heard: &Heard, after| {
         let witness = Witness { node: "c", since: START, answered: START + after, heard: Some(heard) };
-        let testimony = Testimony::of(START + after, &settings, [witness].into_iter());
+        let testimony = Testimony::of(START + after, &settings, Voters::of(&settings).digest(), [witness].into_iter());
         testimony.missed.get("b").map(|by| (by.nodes.len(), by.sure.len()))
     };
     assert_eq!((of(&heard, ms(2_999)), of(&heard, s(3))), (Some((1, 0)), Some((1, 1))));
     let old = Witness { node: "c", since: START, answered: START + s(10), heard: Some(&heard) };
-    let told = Testimony::of(START + ms(11_501), &settings, [old].into_iter());
+    let told = Testimony::of(START + ms(11_501), &settings, Voters::of(&settings).digest(), [old].into_iter());
     assert!(told.missed.is_empty(), "what was said long ago may not be so any more");
+    assert_eq!(of(&Heard { voters: 77, ..heard.clone() }, s(3)), None, "it counts other nodes");
     // One of an older version tells how long its vote is bound, and nothing else.
     let older = |left| Heard { misses: None, bound: Some("b".to_string()), bound_for: left, epoch: 4, ..heard.clone() };
     assert_eq!((of(&older(ms(1_001)), s(9)), of(&older(s(1)), s(9))), (None, Some((1, 1))));

@@ -7,7 +7,7 @@ use super::notice::Freed;
 use super::{Context, Rests, Supervisor};
 use crate::daemon::action::Action;
 use crate::event::Event;
-use crate::fence::{Decision, View, is_fenced_pair, outgrows_pair};
+use crate::fence::{Decision, View, is_fenced_pair, is_pair, outgrows_pair};
 use crate::hooks::Exit;
 use crate::time::{Duration, Instant};
 use crate::types::Role;
@@ -27,12 +27,20 @@ impl Supervisor {
         let is_outgrown = self.voters_in_force().is_some_and(|now| outgrows_pair(now.len(), self.settings.nodes.len()));
         is_free
             && !is_outgrown
+            && self.unsure_partner().is_none()
             && !is_deaf
             && match self.role {
                 Role::Primary => true,
                 Role::Secondary => self.notices() && self.why_stay_secondary(now).is_none(),
                 Role::Init | Role::Watchdog => false,
             }
+    }
+
+    /// The other one of two nodes, when it has not been heard to count the same two. It could come back and win with a third one, or alone. So its vote
+    /// does not count as given when it is off, and to turn it off would gain nothing.
+    pub(crate) fn unsure_partner(&self) -> Option<&str> {
+        let voters = self.voters_in_force().filter(|voters| is_pair(voters.len()))?;
+        voters.iter().find(|node| *node != self.peers.me() && self.next.in_force.get(*node) != Some(&voters.digest()))
     }
 
     /// How many others would take over before this one.
@@ -55,6 +63,10 @@ impl Supervisor {
     pub(crate) fn mind_fence(&mut self, cx: &mut Context<'_>) {
         if self.is_legacy() {
             return;
+        }
+        let is_told = is_fenced_pair(&self.settings) && self.peers.fence.is_told(cx.now, &self.settings);
+        if let Some(lease) = self.report.as_ref().and_then(|report| report.lease.as_ref()).filter(|_| is_told) {
+            self.peers.fence.note_refusal(cx.now, |node| lease.is_refused_by(node));
         }
         let wants = self.may_fence(cx.now);
         let rank = if wants { self.rank(cx.now) } else { 0 };
@@ -83,7 +95,9 @@ impl Supervisor {
     fn on_off(&mut self, cx: &mut Context<'_>, node: String, epoch: u64) {
         self.event(cx, Event::Fenced { node: node.clone() });
         self.peers.free_fenced(cx, &self.settings, &node, epoch);
-        self.order(cx, Order::Fenced { node: node.clone(), epoch });
+        if self.unsure_partner().is_none() {
+            self.order(cx, Order::Fenced { node: node.clone(), epoch });
+        }
         self.on_freed(cx, Freed::Fenced(node), false);
     }
 

@@ -4,7 +4,8 @@ use alloc::collections::BTreeMap;
 use alloc::string::String;
 
 use crate::config::Resource;
-use crate::lease::{Grant, Voters};
+use crate::fence::is_pair;
+use crate::lease::{Ask, Grant, Voters};
 use crate::worker::report::LeaseReport;
 
 #[derive(Debug, Default)]
@@ -26,6 +27,13 @@ pub(super) struct Next {
 }
 
 impl Next {
+    /// Of two nodes a lease that both carry tells what its holder has in force, some heartbeats before the worker asks.
+    pub(super) fn on_ask(&mut self, settings: &Resource, ask: &Ask) {
+        if is_pair(settings.nodes.len()) && ask.carried == Some(true) {
+            self.in_force.insert(ask.node.clone(), ask.voters);
+        }
+    }
+
     pub(super) fn on_report(&mut self, settings: &Resource, lease: &LeaseReport) {
         self.highest = self.highest.max(lease.highest);
         self.stood_for.clone_from(&lease.stands_for);

@@ -138,6 +138,9 @@ impl Supervisor {
         if let Said::Beat { pause: Some(pause), .. } = &said {
             self.on_pause_heard(cx, pause.clone());
         }
+        if let Said::Beat { ask: Some(ask), .. } = &said {
+            self.next.on_ask(&self.settings, ask);
+        }
         let here = self.here();
         let news = self.peers.on_said(cx, conn, &self.settings, said, here);
         // It may have got the file of this node.

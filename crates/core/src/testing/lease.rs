@@ -35,6 +35,12 @@ pub(crate) fn alone() -> LeaseReport {
     LeaseReport { in_reach: 1, voters: 2, ..LeaseReport::default() }
 }
 
+/// The same while the other one answers, and counts the same two.
+pub(crate) fn with_partner() -> LeaseReport {
+    let both = crate::lease::Voters::new(["a", "b"].map(String::from)).digest();
+    LeaseReport { in_reach: 2, in_force: Vec::from([("b".into(), both)]), ..alone() }
+}
+
 /// Another node, as the worker meets it.
 #[derive(Clone, Debug)]
 pub(crate) struct Peer {

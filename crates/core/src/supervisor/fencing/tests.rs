@@ -4,9 +4,9 @@ use alloc::vec::Vec;
 use crate::daemon::{Action, Input};
 use crate::event::Event;
 use crate::hooks::Exit;
-use crate::lease::Kind;
+use crate::lease::{Ask, Kind};
 use crate::supervisor::standby::standby;
-use crate::testing::lease::alone;
+use crate::testing::lease::{alone, with_partner};
 use crate::testing::{DaemonBench, RESOURCE, ms, s};
 use crate::types::{Role, State};
 use crate::worker::LeaseReport;
@@ -16,21 +16,23 @@ fn fencing() -> DaemonBench {
     let mut bench = DaemonBench::bound_to_b("fence /off", s(0), false);
     let b = bench.peer("b", Role::Primary, 100, State::Run);
     bench.beat(b, 2, State::Run, Some(DaemonBench::ask_of("b", Kind::Renew, 3)));
-    bench.reports(State::Stopped, Some(LeaseReport { in_reach: 2, ..alone() }));
+    bench.reports(State::Stopped, Some(with_partner()));
     bench.give(Input::Gone { conn: b, why: None });
     calls_again(&mut bench);
     bench
 }
 
 fn calls_again(bench: &mut DaemonBench) {
-    for _ in 0..400 {
+    assert!(is_called(bench, &alone()), "the script is not called");
+}
+
+/// Within 40 s in which the worker reports this.
+fn is_called(bench: &mut DaemonBench, report: &LeaseReport) -> bool {
+    (0..400).any(|_| {
         bench.wait(ms(100));
-        bench.reports(State::Stopped, Some(alone()));
-        if bench.take().iter().any(|action| matches!(action, Action::Fence { .. })) {
-            return;
-        }
-    }
-    panic!("the script is not called");
+        bench.reports(State::Stopped, Some(report.clone()));
+        bench.take().iter().any(|action| matches!(action, Action::Fence { .. }))
+    })
 }
 
 fn events(bench: &mut DaemonBench) -> Vec<String> {
@@ -94,7 +96,7 @@ fn the_silence_of_a_standby_counts_from_when_the_first_worker_listens() {
     let mut bench = DaemonBench::bound_to_b("fence /off", s(0), false);
     bench.peer("b", Role::Secondary, 100, State::Stopped);
     bench.wait(s(2));
-    bench.reports(State::Stopped, Some(alone()));
+    bench.reports(State::Stopped, Some(with_partner()));
     let listens = bench.now;
     calls_again(&mut bench);
     let settings = bench.daemon.resources()[0].settings();
@@ -108,4 +110,32 @@ fn who_asks_meanwhile_hears_how_long_the_script_has_run() {
     bench.wait(s(3));
     let says = standby(bench.now, &bench.daemon.resources()[0]).unwrap().in_words();
     assert_eq!(says, "takes over as soon as b is off; the fence script has run for 3 s");
+}
+
+#[test]
+fn the_other_one_of_two_hosts_is_turned_off_only_when_it_is_known_to_count_the_same_two() {
+    for (carried, theirs, is_fenced) in [(false, None, false), (false, Some(77), false), (true, None, true)] {
+        let mut bench = DaemonBench::bound_to_b("fence /off", s(0), false);
+        let b = bench.peer("b", Role::Primary, 100, State::Run);
+        let voters = with_partner().in_force[0].1;
+        let ask = Ask { voters, carried: Some(carried), ..DaemonBench::ask_of("b", Kind::Renew, 3) };
+        bench.beat(b, 2, State::Run, Some(ask));
+        let in_force = Vec::from([("b".to_string(), theirs.unwrap_or(0))]);
+        bench.reports(State::Stopped, Some(LeaseReport { in_force, ..with_partner() }));
+        let says = standby(bench.now, &bench.daemon.resources()[0]).unwrap().in_words();
+        assert_eq!(says.starts_with("would take over"), is_fenced, "{says}");
+        bench.give(Input::Gone { conn: b, why: None });
+        assert_eq!(is_called(&mut bench, &alone()), is_fenced, "{carried} {theirs:?}");
+    }
+}
+
+#[test]
+fn a_host_whose_daemon_turns_the_worker_away_is_not_turned_off_until_it_is_silent() {
+    let mut bench = DaemonBench::bound_to_b("fence /off", s(0), false);
+    let b = bench.peer("b", Role::Primary, 100, State::Run);
+    bench.reports(State::Stopped, Some(with_partner()));
+    bench.give(Input::Gone { conn: b, why: None });
+    let missing = Vec::from([("b".to_string(), "refused: b has no resource r".to_string())]);
+    assert!(!is_called(&mut bench, &LeaseReport { missing, ..alone() }));
+    calls_again(&mut bench);
 }

@@ -127,7 +127,7 @@ fn one_of_two_hosts_that_cannot_have_the_other_one_fenced_promises_nothing() {
     assert!(told.contains("b was not heard since hastmon was started here") && told.contains("--force"), "{told}");
     let b = bench.peer("b", Role::Primary, 100, State::Run);
     bench.beat(b, 2, State::Run, Some(DaemonBench::ask_of("b", Kind::Renew, 3)));
-    bench.reports(State::Stopped, Some(LeaseReport { in_reach: 2, ..alone() }));
+    bench.reports(State::Stopped, Some(crate::testing::lease::with_partner()));
     assert_eq!(says(&bench), "would take over in about 10.0 s");
     // Somebody looks while it is being turned off.
     bench.now = bench.now + s(4);

@@ -469,6 +469,7 @@ fn one_of_two_hosts_promises_to_have_the_other_one_turned_off_only_when_it_does(
     bench.reports(State::Stopped, Some(alone()));
     says(&explained(&bench).why, "a keeps its vote for b, until b is back, gives it back or is fenced");
     let b = bench.peer("b", Role::Primary, 100, State::Run);
+    bench.reports(State::Stopped, Some(crate::testing::lease::with_partner()));
     bench.give(Input::Gone { conn: b, why: None });
     bench.reports(State::Stopped, Some(alone()));
     says(&explained(&bench).why, "a has b turned off by the fence script first");

@@ -181,7 +181,7 @@ impl Members {
 
     /// What the main daemon must know of the others, to decide whether one is to be fenced.
     fn testimony(&self, now: Instant, base: &Base) -> Testimony {
-        Testimony::of(now, &base.resource, self.list.iter().filter_map(Member::witness))
+        Testimony::of(now, &base.resource, self.claim.voters().digest(), self.list.iter().filter_map(Member::witness))
     }
 
     pub(crate) fn remotes(&self, now: Instant, base: &Base) -> Vec<RemoteReport> {

@@ -2,11 +2,12 @@
 
 use std::fs;
 use std::path::Path;
+use std::time::Duration;
 
 use super::{plan, wait_line, wait_says};
 use crate::support::lab::Lab;
 use crate::support::process;
-use crate::support::time::{now_ns, seconds, wait_for};
+use crate::support::time::{now_ns, seconds, stays, wait_for};
 use rustix::process::Signal;
 
 /// What the record's clock cuts off, and the pace of clocks.
@@ -117,6 +118,25 @@ fn of_two_hosts_the_one_that_is_left_has_the_other_one_fenced_and_takes_over() {
     lab.wait_status("b", "primary", "run");
     wait_says(&lab, "b", "lease", "2 of 2 votes");
     assert_eq!((lab.count("b", "fence res a"), lab.count("a", "fence res b")), (1, 0));
+}
+
+#[test]
+fn of_two_hosts_neither_is_fenced_while_a_resource_has_left_one_file_alone() {
+    for first in ["a", "b"] {
+        let Some(lab) = plan(&["a", "b"]).resources(["res", "other"].map(String::from)).hosts() else { return };
+        lab.fence_by("exit 0", "\tfence_delay 1\n");
+        lab.start_all();
+        lab.role("a", "primary");
+        lab.role("b", "secondary");
+        wait_says(&lab, "b", "standby", "would take over");
+        let config = fs::read_to_string(lab.config()).unwrap();
+        let (from, to) = (config.find("resource res {").unwrap(), config.find("resource other {").unwrap());
+        lab.write_config(&[&config[..from], &config[to..]].concat());
+        assert_eq!(lab.ctl(first, &["reload"]).code, 0);
+        let is_fenced = || lab.events().iter().any(|event| event.what == "fence");
+        stays(Duration::from_secs(10), "both hosts are left on", || !is_fenced());
+        lab.assert_never_two();
+    }
 }
 
 /// It may be booting after its maintenance.
