@@ -30,6 +30,7 @@ fn lease(kept: u32, runs_until: Option<Instant>) -> LeaseReport {
         highest: 1,
         runs_until,
         kept,
+        pause: 1,
         know: Vec::from(["b", "c"].map(String::from)),
         ..LeaseReport::default()
     }
@@ -64,6 +65,18 @@ fn a_resource_that_has_left_the_configuration_comes_back_without_its_pause() {
     bench.give(Input::WorkerExited(id, WorkerExit::Farewell(crate::worker::Farewell::AsOrdered)));
     let (_, last) = written(&bench).pop().unwrap();
     assert_eq!((last.pause, last.role, last.kept), (Pause::default(), Role::Init, false));
+}
+
+#[test]
+fn who_knows_of_a_pause_does_not_know_of_its_end_by_that() {
+    let mut bench = primary();
+    pause(&mut bench, None);
+    bench.reports(State::Run, Some(lease(3, Some(FOR_EVER))));
+    let conn = resume(&mut bench);
+    on_disk(&mut bench);
+    assert_eq!(answer(&bench, conn), None);
+    bench.reports(State::Run, Some(LeaseReport { pause: 2, ..lease(0, Some(bench.now + s(3))) }));
+    assert_eq!(answer(&bench, conn), Some(Ok("r is no longer paused on a b c".to_string())));
 }
 
 fn written(bench: &DaemonBench) -> Vec<(u64, PauseRecord)> {
@@ -148,11 +161,11 @@ fn with_a_minority_of_kept_votes_the_operator_is_warned_in_the_end() {
 fn who_resumes_what_nobody_can_take_over_hears_what_to_do() {
     let mut bench = DaemonBench::with_lease("", "");
     bench.set_role(Role::Secondary);
-    let of = |know: &[&str]| {
+    let of = |pause, know: &[&str]| {
         let know = know.iter().map(ToString::to_string).collect();
-        Some(LeaseReport { epoch: None, until: None, know, ..lease(0, None) })
+        Some(LeaseReport { epoch: None, until: None, pause, know, ..lease(0, None) })
     };
-    bench.reports(State::Stopped, of(&[]));
+    bench.reports(State::Stopped, of(0, &[]));
     let b = bench.peer("b", Role::Primary, 100, State::Run);
     pause(&mut bench, None);
     on_disk(&mut bench);
@@ -161,7 +174,7 @@ fn who_resumes_what_nobody_can_take_over_hears_what_to_do() {
     bench.give(Input::Gone { conn: b, why: None });
     let conn = resume(&mut bench);
     on_disk(&mut bench);
-    bench.reports(State::Stopped, of(&["c"]));
+    bench.reports(State::Stopped, of(2, &["c"]));
     bench.wait(s(10));
     let text = answer(&bench, conn).unwrap().unwrap();
     assert!(

@@ -226,7 +226,7 @@ impl Supervisor {
         if let Some(why) = &self.notes.failed {
             return Some(Err(alloc::format!("{name}: cannot be recorded on {me}: {why}")));
         }
-        let report = self.lease_report();
+        let report = self.lease_report().filter(|lease| lease.pause == self.peers.pause().pause().version);
         let knows = |node: &&String| {
             let by_worker = report.is_some_and(|lease| lease.know.contains(node));
             *node == me || by_worker || self.peers.know_of_pause().any(|known| known == *node)

@@ -73,7 +73,9 @@ pub struct LeaseReport {
     pub runs_until: Option<Instant>,
     /// Nodes that keep their votes for this one.
     pub kept: u32,
-    /// The nodes in reach that know of the pause, or of its end, that is known here.
+    /// The version of the pause, or of its end, that the worker knows of: its daemon may have a later one.
+    pub pause: u64,
+    /// The nodes in reach that know of that.
     pub know: Vec<String>,
     /// What was heard of the others.
     pub others: Testimony,

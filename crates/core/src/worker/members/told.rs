@@ -45,6 +45,7 @@ impl Members {
             in_force: self.in_force(),
             runs_until: self.lease_ends().filter(|_| !is_forced),
             kept: count(self.claim.kept()),
+            pause: base.flag.pause().version,
             know: self.know(base),
             others: self.testimony(now, base),
             unfit: self.list.iter().filter_map(|member| member.unfit(self.claim.me(), needs)).collect(),
