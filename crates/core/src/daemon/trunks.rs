@@ -10,6 +10,7 @@ use alloc::vec::Vec;
 use super::action::{Action, TrunkCall as Call};
 use super::ids::{TrunkId, WorkerId};
 use crate::config::{Address, Resource};
+use crate::rest::LEAST_HEARTBEAT;
 use crate::supervisor::peers::silence_limit;
 use crate::supervisor::{Context, Supervisor};
 use crate::time::{Duration, Instant};
@@ -20,7 +21,8 @@ use crate::wire::trunk::{Greeting, MAX_SESSIONS, Sessions};
 const MAX_TRUNKS: usize = 64;
 /// A trunk that could not be opened, or broke, is opened again after this pause.
 const TRUNK_PAUSE: Duration = Duration::from_secs(1);
-/// A second trunk is opened when an answer has been waited for this part of a heartbeat: in time for the next renewal of the leases.
+/// A second trunk is opened when an answer has been waited for this part of a heartbeat: in time for the next renewal of the leases. Not sooner than
+/// with the shortest heartbeat of a rest: a busy machine is late by as much.
 const BESIDE_PARTS: u32 = 2;
 /// So many rounds are said again over the second one, the latest: those of two heartbeats.
 const MAX_REPEATED: usize = 32;
@@ -85,7 +87,10 @@ impl Trunk {
 
     /// When a second one is opened, unless it answers.
     fn beside_at(&self) -> Option<Instant> {
-        Some(self.silence().filter(|silence| silence.beside.is_none())?.since + self.heartbeat / BESIDE_PARTS)
+        Some(
+            self.silence().filter(|silence| silence.beside.is_none())?.since
+                + self.heartbeat.max(LEAST_HEARTBEAT) / BESIDE_PARTS,
+        )
     }
 
     /// No second one is needed any more.
