@@ -56,7 +56,9 @@ enum State {
 #[derive(Clone, Copy, Debug)]
 struct Silence {
     since: Instant,
-    /// The second trunk, which is opened once for each silence.
+    /// When the wait for an answer began, or the last second trunk has failed.
+    tried: Instant,
+    /// The second trunk, while it is being opened.
     beside: Option<TrunkId>,
 }
 
@@ -65,6 +67,18 @@ pub(super) struct Round {
     trunk: TrunkId,
     pub(super) began: Instant,
     pub(super) said_for: Vec<(WorkerId, u64)>,
+}
+
+/// A trunk is opened in the name of any resource that has its address and key.
+fn call(to: &Address, settings: &Resource, me: &str) -> Call {
+    let greeting = Greeting { version: VERSION.into(), node: me.into(), resource: settings.name.clone() }.encode();
+    Call {
+        address: to.clone(),
+        not_there: settings.not_at(to),
+        key: settings.key.clone(),
+        timeout: settings.timeout,
+        greeting,
+    }
 }
 
 impl Round {
@@ -88,7 +102,7 @@ impl Trunk {
     /// When a second one is opened, unless it answers.
     fn beside_at(&self) -> Option<Instant> {
         Some(
-            self.silence().filter(|silence| silence.beside.is_none())?.since
+            self.silence().filter(|silence| silence.beside.is_none())?.tried
                 + self.heartbeat.max(LEAST_HEARTBEAT) / BESIDE_PARTS,
         )
     }
@@ -132,10 +146,7 @@ impl Trunks {
         }
         if self.all.len() < MAX_TRUNKS {
             let id = TrunkId(cx.new_id());
-            let (address, key, timeout) = (to.clone(), settings.key.clone(), settings.timeout);
-            let greeting =
-                Greeting { version: VERSION.into(), node: me.into(), resource: settings.name.clone() }.encode();
-            let call = Call { address, not_there: settings.not_at(to), key, timeout, greeting };
+            let call = call(to, settings, me);
             cx.out.push(Action::OpenTrunk(id, call.clone()));
             let heartbeat = settings.heartbeat_interval;
             self.all.insert(id, Trunk { call, patience, heartbeat, state: State::Opening });
@@ -185,12 +196,17 @@ impl Trunks {
 
     /// A new configuration: those are closed that no resource needs any more, and their keys forgotten.
     pub(super) fn on_reload(&mut self, resources: &[Supervisor], out: &mut Vec<Action>) {
-        self.keep(out, |_, trunk| {
-            let mut all = resources.iter().map(Supervisor::settings);
-            all.any(|settings| {
-                settings.key == trunk.call.key && settings.addresses().any(|to| *to == trunk.call.address)
-            })
-        });
+        let user = |trunk: &Trunk| {
+            let Call { address, key, .. } = &trunk.call;
+            resources.iter().find(|of| of.settings().key == *key && of.settings().addresses().any(|to| to == address))
+        };
+        self.keep(out, |_, trunk| user(trunk).is_some());
+        // The resource may be gone in whose name one was opened.
+        for trunk in self.all.values_mut() {
+            if let Some(user) = user(trunk) {
+                trunk.call = call(&trunk.call.address, user.settings(), user.peers().me());
+            }
+        }
     }
 
     /// One could not be opened, or is gone. Those for whom something is said over it wake at their next heartbeats, or later.
@@ -198,6 +214,13 @@ impl Trunks {
         if let Some(trunk) = self.all.get_mut(&id) {
             trunk.close_beside(out);
             trunk.state = State::Down { again: now + TRUNK_PAUSE };
+        }
+        for trunk in self.all.values_mut() {
+            if let State::Up { silence: Some(silence) } = &mut trunk.state
+                && silence.beside.take_if(|beside| *beside == id).is_some()
+            {
+                silence.tried = now;
+            }
         }
         self.rounds.retain(|_, round| round.trunk != id);
     }
@@ -210,7 +233,7 @@ impl Trunks {
             self.rounds.insert(self.last_round, round);
         }
         if let Some(Trunk { state: State::Up { silence }, .. }) = self.all.get_mut(&id) {
-            silence.get_or_insert(Silence { since: cx.now, beside: None });
+            silence.get_or_insert(Silence { since: cx.now, tried: cx.now, beside: None });
         }
     }
 

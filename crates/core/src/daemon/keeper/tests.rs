@@ -332,6 +332,23 @@ fn a_second_trunk_that_answers_first_carries_the_leases_and_the_workers_call_aga
 }
 
 #[test]
+fn a_second_trunk_that_fails_is_tried_again_in_the_name_of_a_resource_that_is_still_there() {
+    let mut bench = resting(Role::Primary);
+    let (_, second) = silence(&mut bench);
+    let mut config = lease_config(&["b", "c"], "", "");
+    config.resources[0].name = "other".to_string();
+    bench.reload(config);
+    bench.give(Input::TrunkLost(second[0]));
+    bench.take();
+    bench.wait(ms(500));
+    let greets = |action: &Action| match action {
+        Action::OpenTrunk(_, call) => Some(Greeting::decode(&call.greeting)?.resource),
+        _ => None,
+    };
+    assert_eq!(bench.actions.iter().filter_map(greets).collect::<Vec<_>>(), ["other"]);
+}
+
+#[test]
 fn a_node_that_is_only_slow_keeps_its_trunk_and_nobody_wakes() {
     let mut bench = resting(Role::Primary);
     let (asked, second) = silence(&mut bench);
