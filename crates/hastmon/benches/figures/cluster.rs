@@ -7,8 +7,10 @@ use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use crate::support::lab::{Lab, Plan, run};
+use crate::support::command::run;
+use crate::support::lab::Lab;
 use crate::support::peer::{Value, encode, fields};
+use crate::support::plan::Plan;
 use crate::support::process::processor_time;
 use crate::support::time::{PATIENCE, now_ns, pause, wait_for};
 

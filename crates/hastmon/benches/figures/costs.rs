@@ -9,7 +9,8 @@ use crate::cluster::{
 };
 use crate::keepalived;
 use crate::run::{Figure, Measurement, Options};
-use crate::support::lab::{Lab, Plan, hastmonctl};
+use crate::support::lab::{Lab, hastmonctl};
+use crate::support::plan::Plan;
 use crate::support::process::{alive, processor_time, title};
 use crate::support::time::{now_ns, pause, seconds, wait_for, wait_some_within};
 

@@ -9,8 +9,10 @@ use rustix::process::Signal;
 use crate::cluster::{cheap, hosts, plan, running, status_is_answered};
 use crate::keepalived;
 use crate::run::{Figure, Measurement};
+use crate::support::command::run;
 use crate::support::events::overlaps;
-use crate::support::lab::{Lab, Plan, run};
+use crate::support::lab::Lab;
+use crate::support::plan::Plan;
 use crate::support::process;
 use crate::support::time::{now_ns, pause, seconds};
 

@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
+use crate::cluster::MOMENT;
 use crate::support::lab::{hastmon, hastmonctl};
 use crate::table::{Column, Table};
 use crate::{costs, failover, overload, programs, start};

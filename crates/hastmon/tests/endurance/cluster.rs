@@ -10,7 +10,8 @@ use rustix::process::Signal;
 use crate::measure::{Footprint, TOLERANCE_KB};
 use crate::random::Random;
 use crate::support::events::overlaps;
-use crate::support::lab::{Lab, Plan};
+use crate::support::lab::Lab;
+use crate::support::plan::Plan;
 use crate::support::process;
 use crate::support::time::{now_ns, seconds, wait_for, wait_some};
 

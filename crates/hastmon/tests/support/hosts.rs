@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
-use super::lab::run;
+use super::command::run;
 use super::process;
 
 /// Set to 1, it leaves out all tests that need hosts.

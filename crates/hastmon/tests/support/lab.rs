@@ -5,22 +5,23 @@ use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::fs::{self, OpenOptions};
-use std::io::{Read, Write as _};
+use std::io::Write as _;
 use std::net::{Ipv4Addr, SocketAddrV4, TcpListener};
 use std::os::unix::fs::PermissionsExt;
-use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::mpsc;
 
 use rustix::process::Signal;
 
+use super::command::{Output, exit_code, run, under};
 use super::events::{Event, overlaps, parse};
 use super::hosts::Hosts;
 use super::peer::PORT;
+use super::plan::{Plan, is_watchdog};
 use super::process;
-use super::time::{PATIENCE, now_ns, wait_for, wait_some};
+use super::status::Block;
+use super::time::{now_ns, wait_for, wait_some};
 
 /// A directory whose programs are tested instead of those just built: a package, or another implementation.
 const INSTEAD: &str = "HASTMON_TEST_PROGRAMS";
@@ -57,104 +58,10 @@ fn program(name: &str, built: &str) -> PathBuf {
     std::env::var_os(INSTEAD).map_or_else(|| built.into(), |dir| Path::new(&dir).join(name))
 }
 
-/// True for the nodes that the standard configuration takes as watchdogs.
-fn is_watchdog(node: &str) -> bool {
-    matches!(node, "w" | "v")
-}
-
 /// For a shell whose `$0` is the directory of the laboratory, and whose mounts are its own.
 const OWN_NAMES: &str = "for name in hosts resolv.conf; do mount --bind \"$0/$name\" /etc/$name || exit; done";
 
-/// What a laboratory shall be. The standard is: heartbeat 1 s, complaint_count 3, timeout 2 s; every node but `w` and `v`
-/// runs the resource, priority by its place; those two watch.
-#[derive(Clone, Debug)]
-pub(crate) struct Plan {
-    nodes: Vec<String>,
-    globals: BTreeMap<String, String>,
-    of_resource: String,
-    on: BTreeMap<String, String>,
-    priorities: BTreeMap<String, i32>,
-    resources: Vec<String>,
-    files: bool,
-    own_names: bool,
-    lease: bool,
-}
-
 impl Plan {
-    pub(crate) fn new(nodes: &[&str]) -> Plan {
-        let standard = [
-            ("timeout", "2"),
-            ("heartbeat_interval", "1"),
-            ("complaint_count", "3"),
-            ("complaint_interval", "60"),
-            // It means nothing to protocol 0.
-            ("lease", "1h"),
-        ];
-        let runners = nodes.iter().filter(|node| !is_watchdog(node));
-        Plan {
-            nodes: nodes.iter().map(ToString::to_string).collect(),
-            globals: standard.map(|(name, value)| (name.to_owned(), value.to_owned())).into(),
-            of_resource: String::new(),
-            on: BTreeMap::new(),
-            priorities: runners.zip(0..).map(|(node, at)| ((*node).to_owned(), at)).collect(),
-            resources: vec!["res".to_owned()],
-            files: false,
-            own_names: false,
-            lease: false,
-        }
-    }
-
-    /// The daemons speak protocol 1, and a primary needs a majority. Otherwise they speak protocol 0, as beside originals.
-    pub(crate) fn lease(mut self) -> Plan {
-        self.lease = true;
-        self.globals.remove("lease");
-        self
-    }
-
-    /// Sets a parameter of the whole file.
-    pub(crate) fn set(mut self, name: &str, value: &str) -> Plan {
-        self.globals.insert(name.to_owned(), value.to_owned());
-        self
-    }
-
-    /// Adds lines to every resource.
-    pub(crate) fn in_resource(mut self, lines: &str) -> Plan {
-        self.of_resource += lines;
-        self.of_resource += "\n";
-        self
-    }
-
-    /// Adds lines to the global section of a node.
-    pub(crate) fn on(mut self, node: &str, lines: &str) -> Plan {
-        *self.on.entry(node.to_owned()).or_default() += lines;
-        self
-    }
-
-    /// Sets the priority of a node (the lower number is preferred).
-    pub(crate) fn priority(mut self, node: &str, number: i32) -> Plan {
-        self.priorities.insert(node.to_owned(), number);
-        self
-    }
-
-    /// Names the resources, instead of the one `res`.
-    pub(crate) fn resources(mut self, names: impl IntoIterator<Item = String>) -> Plan {
-        self.resources = names.into_iter().collect();
-        self
-    }
-
-    /// The resources are files and not processes, and calls of `status` are not logged: for hundreds of them.
-    pub(crate) fn files(mut self) -> Plan {
-        self.files = true;
-        self
-    }
-
-    /// The daemons know the names that stand in the laboratory's files `hosts` and `resolv.conf` alone (`Lab::write_names`); needs root.
-    /// `None` when such tests are to be skipped.
-    pub(crate) fn own_names(mut self) -> Option<Plan> {
-        self.own_names = true;
-        (!super::hosts::are_skipped()).then_some(self)
-    }
-
     /// Nodes on loopback addresses of their own; needs no privileges.
     pub(crate) fn loopback(self) -> Lab {
         let (reserved, net) = reserve_loopback();
@@ -168,15 +75,6 @@ impl Plan {
         let hosts = Hosts::new(addresses.collect())?;
         Some(Lab::new(self, Place::Hosts(hosts), net))
     }
-}
-
-/// A command as the arguments of another one, with its environment.
-fn under(wrapper: &[&str], command: Command) -> Command {
-    let Some((first, rest)) = wrapper.split_first() else { return command };
-    let mut whole = Command::new(first);
-    whole.args(rest).arg(command.get_program()).args(command.get_args()).stdin(Stdio::null());
-    whole.envs(command.get_envs().filter_map(|(name, value)| Some((name, value?))));
-    whole
 }
 
 /// Finds 127.x.y.0/24 that no other laboratory has: it has the one whose last address it listens on.
@@ -204,116 +102,6 @@ enum Place {
     /// On this host, on addresses of 127.x.y.0/24; the listener holds the network for this laboratory.
     Loopback(#[expect(dead_code, reason = "held, never read")] TcpListener),
     Hosts(Hosts),
-}
-
-/// What a command gave.
-#[derive(Clone, Debug)]
-pub(crate) struct Output {
-    /// Exit code; 128 + number when a signal ended it.
-    pub(crate) code: i32,
-    pub(crate) stdout: String,
-    pub(crate) stderr: String,
-}
-
-/// Runs a command, with nothing to read, until it has ended and nobody holds its output open any more; panics when that
-/// does not happen.
-pub(crate) fn run(command: &mut Command) -> Output {
-    command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
-    // A process that another test has just begun may still hold open for writing what was copied a moment ago.
-    let mut child = wait_some("the program may be run", || match command.spawn() {
-        Err(error) if error.kind() == std::io::ErrorKind::ExecutableFileBusy => None,
-        begun => Some(begun.unwrap_or_else(|error| panic!("{command:?}: {error}"))),
-    });
-    let stdout = read_all(child.stdout.take().unwrap());
-    let stderr = read_all(child.stderr.take().unwrap());
-    let (Ok(stdout), Ok(stderr)) = (stdout.recv_timeout(PATIENCE), stderr.recv_timeout(PATIENCE)) else {
-        let _ = child.kill();
-        panic!("{command:?} has not ended, or something that it has left behind holds its output open");
-    };
-    Output { code: exit_code(child.wait().unwrap()), stdout, stderr }
-}
-
-fn read_all(mut pipe: impl Read + Send + 'static) -> mpsc::Receiver<String> {
-    let (sender, receiver) = mpsc::channel();
-    std::thread::spawn(move || {
-        let mut bytes = Vec::new();
-        let _ = pipe.read_to_end(&mut bytes);
-        let _ = sender.send(String::from_utf8_lossy(&bytes).into_owned());
-    });
-    receiver
-}
-
-/// The exit code, or 128 and the number of the signal.
-fn exit_code(status: ExitStatus) -> i32 {
-    status.code().unwrap_or_else(|| 128 + status.signal().unwrap_or(0))
-}
-
-/// One block of `hastmonctl status`.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Block {
-    pub(crate) name: String,
-    pub(crate) role: String,
-    pub(crate) worker: Option<i32>,
-    pub(crate) state: Option<String>,
-    pub(crate) attempts: Option<u32>,
-    pub(crate) complaints: u32,
-    /// Address and what stands in parentheses.
-    pub(crate) remotes: Vec<(String, Option<String>)>,
-    /// What it says of the lease: `epoch`, `lease`, `votes`, `protection`, `standby`, `waits`.
-    pub(crate) lease: BTreeMap<String, String>,
-}
-
-impl Block {
-    /// What it says under a name of the lease; nothing when there is no such line.
-    pub(crate) fn says(&self, name: &str) -> &str {
-        self.lease.get(name).map_or("", String::as_str)
-    }
-
-    /// Whether it is connected to all of its remotes.
-    pub(crate) fn is_connected(&self) -> bool {
-        self.remotes.iter().all(|(_, state)| state.as_deref() == Some("connected"))
-    }
-
-    /// The blocks of the output of `status`.
-    fn parse(text: &str) -> Vec<Block> {
-        let mut blocks: Vec<Block> = Vec::new();
-        for line in text.lines().filter(|line| !line.is_empty()) {
-            if let Some(name) = line.strip_suffix(':').filter(|name| !name.starts_with(' ')) {
-                blocks.push(Block { name: name.to_owned(), ..Block::default() });
-            } else if let Some(block) = blocks.last_mut() {
-                block.take(line);
-            }
-        }
-        blocks
-    }
-
-    fn take(&mut self, line: &str) {
-        if let Some(remote) = line.strip_prefix("    ") {
-            let (address, state) = remote.split_once(' ').unwrap_or((remote, ""));
-            let state = state.strip_prefix('(').and_then(|state| state.strip_suffix(')'));
-            self.remotes.push((address.to_owned(), state.map(str::to_owned)));
-            return;
-        }
-        let (key, value) = line.trim_start().split_once(": ").unwrap_or((line, ""));
-        let first_number = value.split(' ').next().and_then(|word| word.parse().ok());
-        match key {
-            "role" => value.clone_into(&mut self.role),
-            "workerpid" => self.worker = value.parse().ok(),
-            "state" => self.state = Some(value.to_owned()),
-            "attempts" => self.attempts = first_number,
-            "complaints" => self.complaints = first_number.unwrap_or(0),
-            "paused" | "epoch" | "lease" | "votes" | "protection" | "standby" | "waits" | "silent" | "script"
-            | "lateness" | "hardware" => {
-                self.lease.insert(key.to_owned(), value.to_owned());
-            }
-            // One for each node.
-            "lacks" => {
-                let told = self.lease.entry(key.to_owned()).or_default();
-                *told += &(if told.is_empty() { "" } else { "; " }.to_owned() + value);
-            }
-            _ => {}
-        }
-    }
 }
 
 /// A cluster under test.

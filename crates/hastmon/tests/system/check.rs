@@ -7,7 +7,9 @@ use std::process::Command;
 
 use tempfile::TempDir;
 
-use crate::support::lab::{Output, Plan, hastmonctl, run};
+use crate::support::command::{Output, run};
+use crate::support::lab::hastmonctl;
+use crate::support::plan::Plan;
 use crate::support::time::wait_for;
 
 const CONFIG: i32 = 78;

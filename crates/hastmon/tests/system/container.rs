@@ -3,7 +3,8 @@
 use rustix::process::Signal;
 
 use crate::support::hosts::are_skipped;
-use crate::support::lab::{Lab, Plan};
+use crate::support::lab::Lab;
+use crate::support::plan::Plan;
 use crate::support::process;
 use crate::support::time::{wait_for, wait_some};
 

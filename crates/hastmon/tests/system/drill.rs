@@ -6,7 +6,9 @@ use std::time::Duration;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
-use crate::support::lab::{Lab, Output, Plan, hastmonctl, run};
+use crate::support::command::{Output, run};
+use crate::support::lab::{Lab, hastmonctl};
+use crate::support::plan::Plan;
 use crate::support::time::{now_ns, pause, wait_for};
 
 const REFUSED: i32 = 1;

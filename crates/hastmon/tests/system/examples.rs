@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
+use crate::support::command::run;
 use crate::support::hosts::are_skipped;
-use crate::support::lab::run;
 use crate::support::process;
 use crate::support::time::{stays, wait_for};
 

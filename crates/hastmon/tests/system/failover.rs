@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use crate::support::lab::{Lab, Plan};
+use crate::support::lab::Lab;
+use crate::support::plan::Plan;
 use crate::support::process;
 use crate::support::time::{now_ns, stays, wait_for};
 
@@ -155,7 +156,7 @@ fn what_runs_on_a_secondary_by_mistake_is_stopped() {
     lab.may_overlap();
     let mut start = std::process::Command::new(lab.script("b"));
     start.args(["start", "res"]).env(process::MARK, lab.node_dir("b"));
-    assert_eq!(crate::support::lab::run(&mut start).code, 0);
+    assert_eq!(crate::support::command::run(&mut start).code, 0);
     lab.wait_call("b", "down res", 1);
     lab.wait_status("b", "secondary", "stopped");
     lab.wait_status("a", "primary", "run");

@@ -5,7 +5,8 @@ use std::path::PathBuf;
 
 use rustix::process::Signal;
 
-use crate::support::lab::{Lab, Plan};
+use crate::support::lab::Lab;
+use crate::support::plan::Plan;
 use crate::support::process;
 use crate::support::time::{wait_for, wait_some};
 

@@ -5,9 +5,10 @@ use std::net::{SocketAddr, SocketAddrV4, UdpSocket};
 use std::process::Command;
 use std::time::Duration;
 
+use crate::support::command::run;
 use crate::support::events::{overlaps, parse};
-use crate::support::lab::{Plan, run};
 use crate::support::peer::{self, Key, Original, PORT, RUN, SECONDARY, STOPPED, Session, decode, encode};
+use crate::support::plan::Plan;
 use crate::support::process;
 use crate::support::recorded;
 use crate::support::time::{now_ns, stays, wait_for};

@@ -7,8 +7,10 @@ use std::process::Command;
 use rustix::process::Signal;
 use serde_json::Value;
 
+use crate::support::command::run;
 use crate::support::hosts::are_skipped;
-use crate::support::lab::{Lab, Plan, hastmonctl, run};
+use crate::support::lab::{Lab, hastmonctl};
+use crate::support::plan::Plan;
 use crate::support::time::wait_for;
 
 /// The events of a node, the oldest first.

@@ -2,7 +2,8 @@
 
 use std::fs;
 
-use crate::support::lab::{Lab, Plan};
+use crate::support::lab::Lab;
+use crate::support::plan::Plan;
 use crate::support::process;
 use crate::support::time::{seconds, wait_for, wait_some};
 

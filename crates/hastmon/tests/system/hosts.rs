@@ -3,7 +3,8 @@
 
 use std::time::Duration;
 
-use crate::support::lab::{Lab, Plan};
+use crate::support::lab::Lab;
+use crate::support::plan::Plan;
 use crate::support::process;
 use crate::support::time::{now_ns, stays, wait_for};
 

@@ -7,8 +7,9 @@ use std::time::Duration;
 
 use rustix::net::{AddressFamily, SocketFlags, SocketType, bind, listen, socket_with, sockopt};
 
-use crate::support::lab::{Lab, Plan};
+use crate::support::lab::Lab;
 use crate::support::peer::Wire;
+use crate::support::plan::Plan;
 use crate::support::process::{connecting, processor_time};
 use crate::support::time::{now_ns, pause, seconds, wait_for};
 

@@ -18,7 +18,8 @@ mod rest;
 mod upgrade;
 mod votes;
 
-use crate::support::lab::{Lab, Plan};
+use crate::support::lab::Lab;
+use crate::support::plan::Plan;
 use crate::support::time::wait_for;
 
 /// With a lease and a budget for `stop` that a machine keeps on which many tests run at once: what is late by more is rightly given up.

@@ -5,7 +5,9 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::process::Command;
 
-use crate::support::lab::{Lab, Output, Plan, hastmon, hastmonctl, run};
+use crate::support::command::{Output, run};
+use crate::support::lab::{Lab, hastmon, hastmonctl};
+use crate::support::plan::Plan;
 use crate::support::time::{wait_for, wait_some};
 
 const NODES: [&str; 3] = ["a", "b", "w"];

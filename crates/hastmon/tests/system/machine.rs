@@ -8,8 +8,10 @@ use std::process::Command;
 
 use rustix::process::{Pid, Resource, Rlimit, Signal, getrlimit, prlimit};
 
+use crate::support::command::run;
 use crate::support::hosts::are_skipped;
-use crate::support::lab::{FORKER, Lab, Plan, hastmon, run};
+use crate::support::lab::{FORKER, Lab, hastmon};
+use crate::support::plan::Plan;
 use crate::support::process;
 use crate::support::time::{wait_for, wait_some};
 

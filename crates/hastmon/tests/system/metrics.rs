@@ -8,7 +8,9 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use crate::support::lab::{Lab, Plan, run};
+use crate::support::command::run;
+use crate::support::lab::Lab;
+use crate::support::plan::Plan;
 use crate::support::time::{PATIENCE, wait_for, wait_some_within};
 
 /// When set, promtool must be there.

@@ -4,7 +4,9 @@
 use std::time::Duration;
 
 use crate::hostile::names::Hanging;
-use crate::support::lab::{Lab, Plan, run};
+use crate::support::command::run;
+use crate::support::lab::Lab;
+use crate::support::plan::Plan;
 use crate::support::time::{stays, wait_for};
 
 const NODES: [&str; 3] = ["a", "b", "w"];

@@ -2,7 +2,8 @@
 
 use serde_json::Value;
 
-use crate::support::lab::{Lab, Plan};
+use crate::support::lab::Lab;
+use crate::support::plan::Plan;
 use crate::support::time::{now_ns, seconds, stays, wait_for};
 
 const NODES: [&str; 3] = ["a", "b", "w"];
@@ -174,6 +175,9 @@ fn a_name_in_one_network_and_an_address_in_the_other_are_as_good_as_two_addresse
     lab.start_all();
     lab.wait_runs("a");
     wait_well(&lab);
-    assert_eq!(crate::support::lab::run(lab.hosts().command("a", "ip").args(["link", "set", "eth1", "down"])).code, 0);
+    assert_eq!(
+        crate::support::command::run(lab.hosts().command("a", "ip").args(["link", "set", "eth1", "down"])).code,
+        0
+    );
     stays(LONG_ENOUGH, "it runs on", || lab.running("a") == 1);
 }

@@ -8,7 +8,8 @@ use std::process::{Command, Stdio};
 
 use serde_json::Value;
 
-use crate::support::lab::{Lab, Plan};
+use crate::support::lab::Lab;
+use crate::support::plan::Plan;
 use crate::support::time::{now_ns, seconds, wait_for};
 
 /// A script for all nodes; `$0` tells it where the laboratory is.

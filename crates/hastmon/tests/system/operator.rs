@@ -8,7 +8,9 @@ use std::process::Command;
 use rustix::process::Signal;
 use serde_json::Value;
 
-use crate::support::lab::{self, Lab, Output, Plan, run};
+use crate::support::command::{Output, run};
+use crate::support::lab::{self, Lab};
+use crate::support::plan::Plan;
 use crate::support::process;
 use crate::support::time::{wait_for, wait_some};
 

@@ -4,11 +4,12 @@
 use std::net::SocketAddrV4;
 use std::time::Duration;
 
-use crate::support::lab::{Lab, Plan};
+use crate::support::lab::Lab;
 use crate::support::peer::{
     self, Fields, INIT, Key, Original, PRIMARY, RUN, Received, SECONDARY, STOPPED, Session, Value, ask, ask_signed,
     decode, encode, fields, get, heartbeat_answer, poll_of, time_of_day,
 };
+use crate::support::plan::Plan;
 use crate::support::recorded;
 use crate::support::time::{stays, wait_for, wait_some};
 

@@ -14,8 +14,9 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
+use crate::support::command::{Output, run};
 use crate::support::hosts::Hosts;
-use crate::support::lab::{self, Output, run};
+use crate::support::lab::{self};
 use crate::support::time::{PATIENCE, now_ns, pause};
 
 /// The pages with commands, in the order in which an administrator comes to them.

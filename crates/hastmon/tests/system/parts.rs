@@ -6,8 +6,10 @@ use std::os::unix::fs::PermissionsExt as _;
 
 use rustix::process::Signal;
 
-use crate::support::lab::{Lab, Plan, run};
+use crate::support::command::run;
+use crate::support::lab::Lab;
 use crate::support::peer::PORT;
+use crate::support::plan::Plan;
 use crate::support::time::{PATIENCE, wait_for, wait_some};
 
 const FLOATING: &str = "10.77.0.100";

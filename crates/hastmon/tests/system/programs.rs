@@ -8,7 +8,9 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 
-use crate::support::lab::{Lab, Output, Plan, hastmon, hastmonctl, run};
+use crate::support::command::{Output, run};
+use crate::support::lab::{Lab, hastmon, hastmonctl};
+use crate::support::plan::Plan;
 use crate::support::process::{alive, pids, signal};
 use crate::support::time::{now_ns, pause, seconds, wait_for, wait_some};
 

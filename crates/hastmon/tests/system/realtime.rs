@@ -2,7 +2,8 @@
 
 use std::fs;
 
-use crate::support::lab::{Lab, Plan};
+use crate::support::lab::Lab;
+use crate::support::plan::Plan;
 use crate::support::time::{wait_for, wait_some};
 
 /// What `sched_getscheduler` calls the policy of every process, and SCHED_RR.

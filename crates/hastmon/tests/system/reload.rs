@@ -13,11 +13,13 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 
-use crate::support::lab::{Lab, Output, Plan, run};
+use crate::support::command::{Output, run};
+use crate::support::lab::Lab;
 use crate::support::peer::{
     self, Key, Original, PORT, Received, SECONDARY, STOPPED, Session, Value, Wire, complain, decode, encode, get,
     poll_of,
 };
+use crate::support::plan::Plan;
 use crate::support::process::{self, descriptors, title};
 use crate::support::time::{now_ns, seconds, wait_for, wait_some, wait_some_within};
 

@@ -1,6 +1,7 @@
 //! Roles as they are set and shown: `hastmonctl role` and `status`, line by line as originals print them.
 
-use crate::support::lab::{Lab, Plan};
+use crate::support::lab::Lab;
+use crate::support::plan::Plan;
 use crate::support::recorded;
 use crate::support::time::{PATIENCE, now_ns, pause, wait_for};
 

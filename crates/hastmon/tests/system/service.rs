@@ -3,7 +3,7 @@
 use std::fs;
 use std::os::unix::net::UnixDatagram;
 
-use crate::support::lab::Plan;
+use crate::support::plan::Plan;
 use crate::support::time::{PATIENCE, wait_some};
 
 #[test]

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 
-use crate::support::lab::{Lab, Plan};
+use crate::support::lab::Lab;
+use crate::support::plan::Plan;
 use crate::support::process;
 use crate::support::time::{now_ns, seconds, stays, wait_for, wait_some};
 
@@ -310,7 +311,7 @@ fn a_secondary_that_is_stopping_what_it_found_is_given_the_time() {
     lab.before("b", "stop", "log stopping; sleep 3");
     let mut start = std::process::Command::new(lab.script("b"));
     start.args(["start", "res"]).env(process::MARK, lab.node_dir("b"));
-    assert_eq!(crate::support::lab::run(&mut start).code, 0);
+    assert_eq!(crate::support::command::run(&mut start).code, 0);
     lab.role("b", "secondary");
     lab.wait_call("b", "stopping", 1);
     assert_eq!(lab.stop("b"), 0);

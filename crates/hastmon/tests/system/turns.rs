@@ -4,7 +4,8 @@ use std::fs;
 
 use rustix::process::Signal;
 
-use crate::support::lab::{Lab, Plan};
+use crate::support::lab::Lab;
+use crate::support::plan::Plan;
 use crate::support::time::wait_for;
 
 const MANY: usize = 12;

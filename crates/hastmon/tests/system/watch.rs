@@ -4,7 +4,9 @@ use std::process::Command;
 
 use rustix::process::Signal;
 
-use crate::support::lab::{self, Lab, Plan, run};
+use crate::support::command::run;
+use crate::support::lab::{self, Lab};
+use crate::support::plan::Plan;
 use crate::support::process;
 use crate::support::terminal::Terminal;
 use crate::support::time::wait_for;

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 
-use crate::support::lab::{FORKER, Lab, Plan};
+use crate::support::lab::{FORKER, Lab};
+use crate::support::plan::Plan;
 use crate::support::process;
 use crate::support::time::{now_ns, pause, seconds, wait_for, wait_some};
 
@@ -39,7 +40,7 @@ fn a_secondary_checks_and_stops_from_the_moment_its_role_is_set() {
     lab.start("b");
     let mut start = std::process::Command::new(lab.script("b"));
     start.args(["start", "res"]).env(process::MARK, lab.node_dir("b"));
-    assert_eq!(crate::support::lab::run(&mut start).code, 0);
+    assert_eq!(crate::support::command::run(&mut start).code, 0);
     lab.role("b", "secondary");
     wait_for("it has a worker", || lab.workers("b") == ["hastmon: res (secondary)"]);
     lab.wait_call("b", "down res", 1);

@@ -8,8 +8,9 @@ use super::{
     AT_ONCE, OF_ALL, PER_ADDRESS, TALK_TIME, address, assert_undisturbed, closes_within, history, knock, lines,
     pss_kib, wait_line,
 };
-use crate::support::lab::{Lab, Plan};
+use crate::support::lab::Lab;
 use crate::support::peer::{self, RUN, STOPPED, Session, Value, Wire, decode, encode, fields, get, poll_of};
+use crate::support::plan::Plan;
 use crate::support::time::{PATIENCE, now_ns, pause, seconds, stays, wait_for, wait_some_within};
 
 /// Nodes a and b, connected; w and v are known and silent.

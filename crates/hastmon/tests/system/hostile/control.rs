@@ -12,8 +12,10 @@ use rustix::io::Errno;
 use rustix::process::Signal;
 
 use super::{assert_undisturbed, history, lines, wait_line};
-use crate::support::lab::{Lab, Output, Plan, run};
+use crate::support::command::{Output, run};
+use crate::support::lab::Lab;
 use crate::support::peer::{self, Key, PRIMARY, SECONDARY, Value, decode, get};
+use crate::support::plan::Plan;
 use crate::support::process;
 use crate::support::time::{now_ns, seconds, wait_for};
 

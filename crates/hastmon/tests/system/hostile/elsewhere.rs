@@ -14,8 +14,10 @@ use hastmon_core::wire::tag;
 
 use super::gateway::{First, Gateway, message};
 use super::{AT_ONCE, OF_ALL, address, assert_undisturbed, closes_within, history, knock, lines, wait_line};
-use crate::support::lab::{Lab, Plan, run};
+use crate::support::command::run;
+use crate::support::lab::Lab;
 use crate::support::peer::{PORT, encode, poll_of};
+use crate::support::plan::Plan;
 use crate::support::process;
 use crate::support::time::{PATIENCE, stays, wait_for};
 

@@ -5,8 +5,9 @@ use std::net::UdpSocket;
 use std::time::Duration;
 
 use super::{assert_undisturbed, history, lines, wait_line};
-use crate::support::lab::{Lab, Plan};
+use crate::support::lab::Lab;
 use crate::support::peer;
+use crate::support::plan::Plan;
 use crate::support::time::{now_ns, seconds, stays, wait_for};
 
 /// The standard laboratory, with a name besides in the `friends` of node a.

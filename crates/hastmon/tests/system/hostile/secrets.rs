@@ -7,8 +7,9 @@ use std::os::unix::fs::PermissionsExt;
 use std::time::Duration;
 
 use super::{lines, wait_line};
-use crate::support::lab::{Lab, Plan};
+use crate::support::lab::Lab;
 use crate::support::peer::{self, Key, Session};
+use crate::support::plan::Plan;
 use crate::support::process;
 use crate::support::time::{stays, wait_for};
 

@@ -14,8 +14,9 @@ use rustix::net::sockopt;
 use rustix::process::Signal;
 
 use super::{AT_ONCE, assert_undisturbed, closes_within, history, knock, lines, wait_line};
-use crate::support::lab::{Lab, Plan};
+use crate::support::lab::Lab;
 use crate::support::peer::{Original, Received, SECONDARY, STOPPED, encode, poll_of};
+use crate::support::plan::Plan;
 use crate::support::process;
 use crate::support::time::{now_ns, pause, seconds, wait_for};
 

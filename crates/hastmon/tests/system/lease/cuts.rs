@@ -10,7 +10,8 @@ use std::collections::BTreeSet;
 
 use super::plan;
 use crate::support::events::overlaps;
-use crate::support::lab::{Lab, Plan};
+use crate::support::lab::Lab;
+use crate::support::plan::Plan;
 use crate::support::time::{pause, wait_for};
 
 const ALL: &str = "HASTMON_ALL_CUTS";

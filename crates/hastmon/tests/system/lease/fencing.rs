@@ -203,7 +203,10 @@ fn of_two_hosts_the_one_without_an_address_has_nobody_fenced() {
     let Some(lab) = plan(&["a", "b"]).hosts() else { return };
     lab.fence_by("exit 1", "");
     lab.run_standard();
-    assert_eq!(crate::support::lab::run(lab.hosts().command("a", "ip").args(["addr", "flush", "dev", "eth0"])).code, 0);
+    assert_eq!(
+        crate::support::command::run(lab.hosts().command("a", "ip").args(["addr", "flush", "dev", "eth0"])).code,
+        0
+    );
     wait_line(&lab, "a", &["[WARNING]", "b is not turned off", "no interface has an address"]);
     lab.wait_call("b", "fence res a", 1);
     assert_eq!(lab.count("a", "fence res b"), 0);

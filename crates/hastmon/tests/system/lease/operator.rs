@@ -4,7 +4,8 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use super::{cluster, epoch, plan, wait_line, wait_says};
-use crate::support::lab::{Lab, Output, hastmonctl};
+use crate::support::command::Output;
+use crate::support::lab::{Lab, hastmonctl};
 use crate::support::time::{now_ns, pause, stays, wait_for};
 
 fn switchover(lab: &Lab, node: &str, arguments: &[&str]) -> Output {

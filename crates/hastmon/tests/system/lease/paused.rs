@@ -4,7 +4,8 @@ use std::process::Command;
 use std::time::Duration;
 
 use super::{cluster, plan, wait_says};
-use crate::support::lab::{Lab, hastmonctl, run};
+use crate::support::command::run;
+use crate::support::lab::{Lab, hastmonctl};
 use crate::support::time::{pause, stays, wait_for};
 
 /// Longer than (lease 5 s + stop_timeout 5 s) x 1.01: votes that are not kept would be free.

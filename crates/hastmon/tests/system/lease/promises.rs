@@ -5,8 +5,9 @@ use std::process::Command;
 use rustix::process::Signal;
 
 use super::{cluster, plan, wait_line, wait_says};
+use crate::support::command::run;
 use crate::support::hosts::are_skipped;
-use crate::support::lab::{Lab, hastmonctl, run};
+use crate::support::lab::{Lab, hastmonctl};
 use crate::support::time::{stays, wait_for};
 
 fn explains(lab: &Lab, node: &str) -> String {

@@ -5,7 +5,8 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use super::{plan, wait_says};
-use crate::support::lab::{Lab, run};
+use crate::support::command::run;
+use crate::support::lab::Lab;
 use crate::support::time::{stays, wait_for};
 
 const LONG_ENOUGH: std::time::Duration = std::time::Duration::from_secs(12);

@@ -1,7 +1,7 @@
 //! From protocol 0 to the lease, node by node.
 
 use super::{wait_line, wait_says};
-use crate::support::lab::Plan;
+use crate::support::plan::Plan;
 use crate::support::time::wait_for;
 
 #[test]

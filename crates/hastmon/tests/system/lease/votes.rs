@@ -6,8 +6,10 @@ use std::path::PathBuf;
 use rustix::process::Signal;
 
 use super::{cluster, epoch, plan, wait_line, wait_says};
+use crate::support::command::run;
 use crate::support::hosts;
-use crate::support::lab::{Lab, Plan, run};
+use crate::support::lab::Lab;
+use crate::support::plan::Plan;
 use crate::support::process;
 use crate::support::time::{now_ns, seconds, stays, wait_for};
 

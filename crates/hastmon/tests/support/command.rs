@@ -1,0 +1,59 @@
+//! Commands that tests run, and what they gave.
+
+use std::io::Read;
+use std::os::unix::process::ExitStatusExt;
+use std::process::{Command, ExitStatus, Stdio};
+use std::sync::mpsc;
+
+use super::time::{PATIENCE, wait_some};
+
+/// What a command gave.
+#[derive(Clone, Debug)]
+pub(crate) struct Output {
+    /// Exit code; 128 + number when a signal ended it.
+    pub(crate) code: i32,
+    pub(crate) stdout: String,
+    pub(crate) stderr: String,
+}
+
+/// Runs a command, with nothing to read, until it has ended and nobody holds its output open any more; panics when that
+/// does not happen.
+pub(crate) fn run(command: &mut Command) -> Output {
+    command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    // A process that another test has just begun may still hold open for writing what was copied a moment ago.
+    let mut child = wait_some("the program may be run", || match command.spawn() {
+        Err(error) if error.kind() == std::io::ErrorKind::ExecutableFileBusy => None,
+        begun => Some(begun.unwrap_or_else(|error| panic!("{command:?}: {error}"))),
+    });
+    let stdout = read_all(child.stdout.take().unwrap());
+    let stderr = read_all(child.stderr.take().unwrap());
+    let (Ok(stdout), Ok(stderr)) = (stdout.recv_timeout(PATIENCE), stderr.recv_timeout(PATIENCE)) else {
+        let _ = child.kill();
+        panic!("{command:?} has not ended, or something that it has left behind holds its output open");
+    };
+    Output { code: exit_code(child.wait().unwrap()), stdout, stderr }
+}
+
+fn read_all(mut pipe: impl Read + Send + 'static) -> mpsc::Receiver<String> {
+    let (sender, receiver) = mpsc::channel();
+    std::thread::spawn(move || {
+        let mut bytes = Vec::new();
+        let _ = pipe.read_to_end(&mut bytes);
+        let _ = sender.send(String::from_utf8_lossy(&bytes).into_owned());
+    });
+    receiver
+}
+
+/// The exit code, or 128 and the number of the signal.
+pub(super) fn exit_code(status: ExitStatus) -> i32 {
+    status.code().unwrap_or_else(|| 128 + status.signal().unwrap_or(0))
+}
+
+/// A command as the arguments of another one, with its environment.
+pub(super) fn under(wrapper: &[&str], command: Command) -> Command {
+    let Some((first, rest)) = wrapper.split_first() else { return command };
+    let mut whole = Command::new(first);
+    whole.args(rest).arg(command.get_program()).args(command.get_args()).stdin(Stdio::null());
+    whole.envs(command.get_envs().filter_map(|(name, value)| Some((name, value?))));
+    whole
+}

@@ -1,0 +1,71 @@
+//! What `hastmonctl status` prints, read as a script of an administrator would.
+
+use std::collections::BTreeMap;
+
+/// One block of `hastmonctl status`.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Block {
+    pub(crate) name: String,
+    pub(crate) role: String,
+    pub(crate) worker: Option<i32>,
+    pub(crate) state: Option<String>,
+    pub(crate) attempts: Option<u32>,
+    pub(crate) complaints: u32,
+    /// Address and what stands in parentheses.
+    pub(crate) remotes: Vec<(String, Option<String>)>,
+    /// What it says of the lease: `epoch`, `lease`, `votes`, `protection`, `standby`, `waits`.
+    pub(crate) lease: BTreeMap<String, String>,
+}
+
+impl Block {
+    /// What it says under a name of the lease; nothing when there is no such line.
+    pub(crate) fn says(&self, name: &str) -> &str {
+        self.lease.get(name).map_or("", String::as_str)
+    }
+
+    /// Whether it is connected to all of its remotes.
+    pub(crate) fn is_connected(&self) -> bool {
+        self.remotes.iter().all(|(_, state)| state.as_deref() == Some("connected"))
+    }
+
+    /// The blocks of the output of `status`.
+    pub(super) fn parse(text: &str) -> Vec<Block> {
+        let mut blocks: Vec<Block> = Vec::new();
+        for line in text.lines().filter(|line| !line.is_empty()) {
+            if let Some(name) = line.strip_suffix(':').filter(|name| !name.starts_with(' ')) {
+                blocks.push(Block { name: name.to_owned(), ..Block::default() });
+            } else if let Some(block) = blocks.last_mut() {
+                block.take(line);
+            }
+        }
+        blocks
+    }
+
+    fn take(&mut self, line: &str) {
+        if let Some(remote) = line.strip_prefix("    ") {
+            let (address, state) = remote.split_once(' ').unwrap_or((remote, ""));
+            let state = state.strip_prefix('(').and_then(|state| state.strip_suffix(')'));
+            self.remotes.push((address.to_owned(), state.map(str::to_owned)));
+            return;
+        }
+        let (key, value) = line.trim_start().split_once(": ").unwrap_or((line, ""));
+        let first_number = value.split(' ').next().and_then(|word| word.parse().ok());
+        match key {
+            "role" => value.clone_into(&mut self.role),
+            "workerpid" => self.worker = value.parse().ok(),
+            "state" => self.state = Some(value.to_owned()),
+            "attempts" => self.attempts = first_number,
+            "complaints" => self.complaints = first_number.unwrap_or(0),
+            "paused" | "epoch" | "lease" | "votes" | "protection" | "standby" | "waits" | "silent" | "script"
+            | "lateness" | "hardware" => {
+                self.lease.insert(key.to_owned(), value.to_owned());
+            }
+            // One for each node.
+            "lacks" => {
+                let told = self.lease.entry(key.to_owned()).or_default();
+                *told += &(if told.is_empty() { "" } else { "; " }.to_owned() + value);
+            }
+            _ => {}
+        }
+    }
+}
