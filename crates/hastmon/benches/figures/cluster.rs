@@ -1,7 +1,6 @@
 //! Clusters to be measured, and what the system says of their processes and their traffic.
 
 use std::fs;
-use std::hash::{BuildHasher, RandomState};
 use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
@@ -16,6 +15,9 @@ use crate::support::time::{PATIENCE, now_ns, pause, wait_for};
 
 /// The exec script as a program (`bench/resource`), wherever it was built.
 const RESOURCE: &str = "HASTMON_BENCH_RESOURCE";
+
+/// The part of a heartbeat by which the fault of this run is put off.
+pub(crate) const MOMENT: &str = "HASTMON_BENCH_MOMENT";
 
 /// A resource on three nodes, with the lease, complaint_count 3 and heartbeat_interval 1 where nothing else is said. It is a file.
 pub(crate) fn plan() -> Plan {
@@ -44,9 +46,18 @@ pub(crate) fn running(lab: Lab) -> Lab {
     lab.run_standard();
     let all = format!("{0} of {0} votes", lab.nodes().count());
     wait_for("all vote for it", || lab.res("a").says("lease").contains(&all));
-    // Faults do not wait for a heartbeat: any moment between two must be as likely as any other.
-    pause(Duration::from_millis(RandomState::new().hash_one(now_ns()) % 1000));
+    let config = lab.standard_config();
+    let heartbeat = config.lines().find_map(|line| line.strip_prefix("heartbeat_interval ")).unwrap();
+    await_moment(match heartbeat.strip_suffix("ms") {
+        Some(ms) => Duration::from_millis(ms.parse().unwrap()),
+        None => Duration::from_secs(heartbeat.parse().unwrap()),
+    });
     lab
+}
+
+/// Faults do not wait for a heartbeat, and how long a failover takes depends on when they come. So the runs are spread evenly over one.
+pub(crate) fn await_moment(heartbeat: Duration) {
+    pause(heartbeat.mul_f64(std::env::var(MOMENT).map_or(0.5, |part| part.parse().unwrap())));
 }
 
 /// The main daemon of a node, its workers, and what serves all of them; without the hooks that happen to run.

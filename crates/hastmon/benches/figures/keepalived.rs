@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 
-use crate::cluster::{cheap, hosts, plan, pss_kb};
+use crate::cluster::{await_moment, cheap, hosts, plan, pss_kb};
 use crate::costs::{PATIENCE, SETTLES, idle};
 use crate::support::events::overlaps;
 use crate::support::lab::Lab;
@@ -80,6 +80,7 @@ fn running(count: usize, interval: &str) -> Lab {
         (runs(&lab, "a") == count && runs(&lab, "b") == 0).then_some(())
     });
     pause(SETTLES);
+    await_moment(Duration::from_secs_f64(interval.parse().unwrap()));
     lab
 }
 

@@ -114,8 +114,9 @@ impl Options {
 }
 
 /// Has another process make one measurement, which may be none of these programs: no values then. Nothing when it has failed: why is in a file.
-fn measured_elsewhere(options: &Options, at: usize, what: &Measured) -> Option<Vec<f64>> {
+fn measured_elsewhere(options: &Options, at: usize, what: &Measured, moment: f64) -> Option<Vec<f64>> {
     let mut command = Command::new(std::env::current_exe().unwrap());
+    command.env(MOMENT, moment.to_string());
     command.args(["--bench", "--one", &at.to_string(), "--resources", &options.resources.to_string()]);
     command.args(["--watch", &options.watch.as_secs().to_string()]).stdin(Stdio::null());
     let name = match what {
@@ -147,7 +148,10 @@ fn measure(options: &Options, table: &Table, at: usize, measurement: &Measuremen
         return;
     }
     let mut columns: Vec<Vec<Column>> = names.iter().map(|_| vec![Column::default(); options.columns.len()]).collect();
-    for run in 0..if measurement.is_of_many() { 1 } else { options.runs } {
+    let runs = if measurement.is_of_many() { 1 } else { options.runs };
+    let number = |count: usize| f64::from(u32::try_from(count).unwrap());
+    for run in 0..runs {
+        let moment = (number(run) + 0.5) / number(runs);
         // Whoever is first finds another machine than who comes next: each is, in turn.
         for turn in 0..options.columns.len() {
             let which = (run + turn) % options.columns.len();
@@ -155,7 +159,7 @@ fn measure(options: &Options, table: &Table, at: usize, measurement: &Measuremen
             if matches!(what, Measured::Keepalived) && measurement.keepalived.is_none() {
                 continue;
             }
-            let values = measured_elsewhere(options, at, what);
+            let values = measured_elsewhere(options, at, what, moment);
             columns.iter_mut().for_each(|row| row[which].failed += usize::from(values.is_none()));
             for (row, value) in columns.iter_mut().zip(values.into_iter().flatten()) {
                 row[which].values.extend(Some(value).filter(|value| !value.is_nan()));
