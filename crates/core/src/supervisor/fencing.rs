@@ -38,9 +38,18 @@ impl Supervisor {
 
     /// The other one of two nodes, when it has not been heard to count the same two. It could come back and win with a third one, or alone. So its vote
     /// does not count as given when it is off, and to turn it off would gain nothing.
-    pub(crate) fn unsure_partner(&self) -> Option<&str> {
+    pub(super) fn unsure_partner(&self) -> Option<&str> {
         let voters = self.voters_in_force().filter(|voters| is_pair(voters.len()))?;
         voters.iter().find(|node| *node != self.peers.me() && self.next.in_force.get(*node) != Some(&voters.digest()))
+    }
+
+    /// Why the other one of two nodes would not be turned off for its silence.
+    pub(super) fn why_not_fence_partner(&self) -> Option<String> {
+        if let Some(node) = self.peers.fence.unknown() {
+            return Some(alloc::format!("{node} was not heard since hastmon was started here, and may run it"));
+        }
+        let node = self.unsure_partner().filter(|_| self.peers.fence.off().is_none())?;
+        Some(alloc::format!("{node} has not answered yet that it counts the same two nodes, so it is not turned off"))
     }
 
     /// How many others would take over before this one.

@@ -208,10 +208,9 @@ impl Supervisor {
         if fence.turned_off().is_some() {
             return Some(alloc::format!(". The fence script has turned {other} OFF"));
         }
-        (self.may_turn_off() && fence.off().is_none() && fence.unknown().is_none() && self.unsure_partner().is_none())
-            .then(|| {
-                alloc::format!(". The fence script turns {other} OFF now, unless it is heard before that has begun")
-            })
+        (self.may_turn_off() && fence.off().is_none() && self.why_not_fence_partner().is_none()).then(|| {
+            alloc::format!(". The fence script turns {other} OFF now, unless it is heard before that has begun")
+        })
     }
 
     const fn may_turn_off(&self) -> bool {

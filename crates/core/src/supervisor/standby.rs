@@ -181,13 +181,7 @@ fn why_no_majority(
     lost.extend(peers.why_no_vote(now, true).filter(|why| is_lost(&why)).map(|why| format!("{}: {why}", peers.me())));
     // Of two nodes the one that is fenced is stood in for.
     if lost.is_empty() && is_fenced_pair(settings) {
-        let why = match peers.fence.unknown() {
-            Some(node) => format!("{node} was not heard since hastmon was started here, and may run it"),
-            None => {
-                let node = supervisor.unsure_partner().filter(|_| peers.fence.off().is_none())?;
-                format!("{node} has not answered yet that it counts the same two nodes, so it is not turned off")
-            }
-        };
+        let why = supervisor.why_not_fence_partner()?;
         return Some(format!("{why}. If it is off for certain: hastmonctl role --force primary {}", settings.name));
     }
     let in_reach = usize::try_from(lease.in_reach_anew()).unwrap_or(usize::MAX);
