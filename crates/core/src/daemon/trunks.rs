@@ -7,7 +7,7 @@
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
-use super::action::{Action, TrunkCall as Call};
+use super::action::{Action, TrunkCall};
 use super::ids::{TrunkId, WorkerId};
 use crate::config::{Address, Resource};
 use crate::rest::LEAST_HEARTBEAT;
@@ -37,7 +37,7 @@ pub(super) struct Trunks {
 
 #[derive(Debug)]
 struct Trunk {
-    call: Call,
+    call: TrunkCall,
     /// How long the other daemon may take to answer. On a busy machine that is long, and to call it lost would wake many workers there.
     patience: Duration,
     /// The shortest of the resources that use it.
@@ -56,10 +56,15 @@ enum State {
 #[derive(Clone, Copy, Debug)]
 struct Silence {
     since: Instant,
-    /// When the wait for an answer began, or the last second trunk has failed.
-    tried: Instant,
-    /// The second trunk, while it is being opened.
-    beside: Option<TrunkId>,
+    second: Second,
+}
+
+/// The trunk beside one that is silent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Second {
+    /// The wait for it has begun then: with that for the answer, or when the last one had failed.
+    NoneSince(Instant),
+    Opening(TrunkId),
 }
 
 #[derive(Debug)]
@@ -70,9 +75,9 @@ pub(super) struct Round {
 }
 
 /// A trunk is opened in the name of any resource that has its address and key.
-fn call(to: &Address, settings: &Resource, me: &str) -> Call {
+fn call(to: &Address, settings: &Resource, me: &str) -> TrunkCall {
     let greeting = Greeting { version: VERSION.into(), node: me.into(), resource: settings.name.clone() }.encode();
-    Call {
+    TrunkCall {
         address: to.clone(),
         not_there: settings.not_at(to),
         key: settings.key.clone(),
@@ -100,16 +105,26 @@ impl Trunk {
     }
 
     /// When a second one is opened, unless it answers.
-    fn beside_at(&self) -> Option<Instant> {
-        Some(
-            self.silence().filter(|silence| silence.beside.is_none())?.tried
-                + self.heartbeat.max(LEAST_HEARTBEAT) / BESIDE_PARTS,
-        )
+    fn second_at(&self) -> Option<Instant> {
+        let Second::NoneSince(since) = self.silence()?.second else { return None };
+        Some(since + self.heartbeat.max(LEAST_HEARTBEAT) / BESIDE_PARTS)
+    }
+
+    /// The second one, while it is being opened.
+    fn second(&self) -> Option<TrunkId> {
+        let Second::Opening(id) = self.silence()?.second else { return None };
+        Some(id)
+    }
+
+    const fn set_second(&mut self, second: Second) {
+        if let State::Up { silence: Some(silence) } = &mut self.state {
+            silence.second = second;
+        }
     }
 
     /// No second one is needed any more.
-    fn close_beside(&self, out: &mut Vec<Action>) {
-        out.extend(self.silence().and_then(|silence| silence.beside).map(Action::CloseTrunk));
+    fn close_second(&self, out: &mut Vec<Action>) {
+        out.extend(self.second().map(Action::CloseTrunk));
     }
 }
 
@@ -155,12 +170,12 @@ impl Trunks {
     }
 
     /// Closes the others. What was said over them will not be answered.
-    fn keep(&mut self, out: &mut Vec<Action>, is_needed: impl Fn(TrunkId, &Trunk) -> bool) {
+    fn keep(&mut self, out: &mut Vec<Action>, is_needed: impl Fn(TrunkId, &mut Trunk) -> bool) {
         self.all.retain(|id, trunk| {
             let is_needed = is_needed(*id, trunk);
             if !is_needed {
                 out.push(Action::CloseTrunk(*id));
-                trunk.close_beside(out);
+                trunk.close_second(out);
             }
             is_needed
         });
@@ -177,8 +192,7 @@ impl Trunks {
             trunk.state = State::Up { silence: None };
             return None;
         }
-        let is_replaced = |trunk: &Trunk| trunk.silence().is_some_and(|silence| silence.beside == Some(id));
-        let old = *self.all.iter().find(|(_, trunk)| is_replaced(trunk))?.0;
+        let old = *self.all.iter().find(|(_, trunk)| trunk.second() == Some(id))?.0;
         let trunk = self.all.remove(&old)?;
         out.push(Action::CloseTrunk(old));
         let open = self.rounds.values().filter(|round| round.trunk == old).count();
@@ -196,32 +210,25 @@ impl Trunks {
 
     /// A new configuration: those are closed that no resource needs any more, and their keys forgotten.
     pub(super) fn on_reload(&mut self, resources: &[Supervisor], out: &mut Vec<Action>) {
-        let user = |trunk: &Trunk| {
-            let Call { address, key, .. } = &trunk.call;
-            resources.iter().find(|of| of.settings().key == *key && of.settings().addresses().any(|to| to == address))
-        };
-        self.keep(out, |_, trunk| user(trunk).is_some());
-        // The resource may be gone in whose name one was opened.
-        for trunk in self.all.values_mut() {
-            if let Some(user) = user(trunk) {
-                trunk.call = call(&trunk.call.address, user.settings(), user.peers().me());
-            }
-        }
+        self.keep(out, |_, trunk| {
+            let TrunkCall { address, key, .. } = &trunk.call;
+            let uses =
+                |of: &&Supervisor| of.settings().key == *key && of.settings().addresses().any(|to| to == address);
+            let Some(user) = resources.iter().find(uses) else { return false };
+            // The resource may be gone in whose name it was opened.
+            trunk.call = call(address, user.settings(), user.peers().me());
+            true
+        });
     }
 
     /// One could not be opened, or is gone. Those for whom something is said over it wake at their next heartbeats, or later.
     pub(super) fn on_lost(&mut self, now: Instant, id: TrunkId, out: &mut Vec<Action>) {
         if let Some(trunk) = self.all.get_mut(&id) {
-            trunk.close_beside(out);
+            trunk.close_second(out);
             trunk.state = State::Down { again: now + TRUNK_PAUSE };
         }
-        for trunk in self.all.values_mut() {
-            if let State::Up { silence: Some(silence) } = &mut trunk.state
-                && silence.beside.take_if(|beside| *beside == id).is_some()
-            {
-                silence.tried = now;
-            }
-        }
+        let first = self.all.values_mut().find(|trunk| trunk.second() == Some(id));
+        first.into_iter().for_each(|trunk| trunk.set_second(Second::NoneSince(now)));
         self.rounds.retain(|_, round| round.trunk != id);
     }
 
@@ -233,7 +240,7 @@ impl Trunks {
             self.rounds.insert(self.last_round, round);
         }
         if let Some(Trunk { state: State::Up { silence }, .. }) = self.all.get_mut(&id) {
-            silence.get_or_insert(Silence { since: cx.now, tried: cx.now, beside: None });
+            silence.get_or_insert(Silence { since: cx.now, second: Second::NoneSince(cx.now) });
         }
     }
 
@@ -241,7 +248,7 @@ impl Trunks {
     pub(super) fn on_answer(&mut self, id: TrunkId, answered: u64, out: &mut Vec<Action>) -> Option<Round> {
         let trunk = self.all.get_mut(&id)?;
         let round = self.rounds.remove(&answered).filter(|round| round.trunk == id)?;
-        trunk.close_beside(out);
+        trunk.close_second(out);
         trunk.state = State::Up { silence: None };
         // What was said before that will not be answered any more.
         self.rounds.retain(|number, round| round.trunk != id || *number > answered);
@@ -249,7 +256,7 @@ impl Trunks {
     }
 
     pub(super) fn next_deadline(&self) -> Option<Instant> {
-        self.all.values().flat_map(|trunk| [trunk.beside_at(), trunk.silent_at()]).flatten().min()
+        self.all.values().flat_map(|trunk| [trunk.second_at(), trunk.silent_at()]).flatten().min()
     }
 
     /// Gives up those that have been silent for too long, and opens second ones beside others.
@@ -259,9 +266,9 @@ impl Trunks {
             self.on_lost(cx.now, id, cx.out);
         }
         let now = cx.now;
-        for trunk in self.all.values_mut().filter(|trunk| trunk.beside_at().is_some_and(|at| now >= at)) {
-            let State::Up { silence: Some(silence) } = &mut trunk.state else { continue };
-            let id = *silence.beside.insert(TrunkId(cx.new_id()));
+        for trunk in self.all.values_mut().filter(|trunk| trunk.second_at().is_some_and(|at| now >= at)) {
+            let id = TrunkId(cx.new_id());
+            trunk.set_second(Second::Opening(id));
             cx.out.push(Action::OpenTrunk(id, trunk.call.clone()));
         }
     }
