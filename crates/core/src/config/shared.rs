@@ -4,9 +4,9 @@
 //! whole daemon. Keys are not in it, nor any hash of them: that they are equal is shown by each connection.
 
 use alloc::borrow::ToOwned as _;
-use alloc::boxed::Box;
 use alloc::format;
 use alloc::string::{String, ToString as _};
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use serde::{Deserialize, Serialize};
@@ -27,9 +27,9 @@ pub(crate) const DIGEST: &str = "digest ";
 /// By this name the lines of what a resource is made of are compared, together.
 pub(crate) const PARTS: &str = "parts";
 
-/// The settings and their values, in a fixed order, each followed by `END`. One text: a daemon keeps it for each resource and each node.
+/// The settings and their values, in a fixed order, each followed by `END`. One text, which its copies share: a daemon keeps it for each resource and each node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Shared(Box<str>);
+pub struct Shared(Arc<str>);
 
 /// No name and no value has it.
 const END: &str = "\0";

@@ -16,14 +16,18 @@ const STALL: Duration = Duration::from_secs(10);
 pub(super) struct Backlog {
     /// By their numbers, which grow.
     calls: BTreeMap<u64, WorkerId>,
+    last: u64,
     /// The highest number that has ended: all below it have been started.
     reached: u64,
     ended_at: Instant,
 }
 
 impl Backlog {
-    pub(super) fn add(&mut self, call: u64, worker: WorkerId) {
-        self.calls.insert(call, worker);
+    /// One more call; its number.
+    pub(super) fn add(&mut self, worker: WorkerId) -> u64 {
+        self.last += 1;
+        self.calls.insert(self.last, worker);
+        self.last
     }
 
     /// A call has ended; for whom it was.
@@ -50,7 +54,7 @@ mod tests {
     #[test]
     fn a_call_waits_for_the_machine_while_many_before_it_get_on() {
         let mut backlog = Backlog::default();
-        (1..=100).for_each(|call| backlog.add(call, WorkerId(call)));
+        (1..=100).for_each(|call| assert_eq!(backlog.add(WorkerId(call)), call));
         assert_eq!(backlog.end(START, 2), Some(WorkerId(2)));
         assert!(backlog.holds_up(START + s(9), 100));
         assert!(!backlog.holds_up(START, 1), "a later one has ended");

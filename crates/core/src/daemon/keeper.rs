@@ -9,7 +9,7 @@
 //! any more wakes before its end and renews it by itself.
 
 use alloc::boxed::Box;
-use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::ops::RangeInclusive;
@@ -60,7 +60,6 @@ pub(crate) struct Keeper {
     agenda: BTreeSet<(Instant, WorkerId)>,
     pub(super) trunks: Trunks,
     checks: Backlog,
-    last_id: u64,
     /// When the trunks are tried next for holders that are awake.
     tries_at: Option<Instant>,
     /// Those that rest no more, and whose supervisors do not know yet.
@@ -78,8 +77,8 @@ struct Kept {
     silent: u32,
     /// Heartbeats since it was asked for a sign of life.
     unasked: u32,
-    /// The last rounds of votes: when each began, and how many it has got.
-    votes: VecDeque<(Instant, usize)>,
+    /// The last rounds of votes, the newest first: when each began, and how many it has got.
+    votes: [Option<(Instant, usize)>; MAX_ROUNDS],
     /// Until when its lease runs.
     until: Option<Instant>,
     /// How `status` is called, and the call that is under way.
@@ -145,7 +144,7 @@ impl Keeper {
             due,
             silent,
             unasked,
-            votes: VecDeque::new(),
+            votes: [None; MAX_ROUNDS],
             until: None,
             check: None,
             unchecked,
@@ -196,7 +195,7 @@ impl Keeper {
     fn on_vote(&mut self, resources: &mut Resources, cx: &mut Context<'_>, id: WorkerId, began: Instant) {
         let Some(kept) = self.kept.get_mut(&id).filter(|kept| !kept.wakes) else { return };
         let Some(held) = &kept.duties.lease else { return };
-        let Some((_, votes)) = kept.votes.iter_mut().find(|(at, _)| *at == began) else { return };
+        let Some((_, votes)) = kept.votes.iter_mut().flatten().rfind(|(at, _)| *at == began) else { return };
         *votes += 1;
         if *votes != held.majority {
             return;
@@ -369,9 +368,9 @@ impl Keeper {
                         .for_each(|(trunk, session)| said.entry(*trunk).or_default().push((id, *session)));
                 }
                 kept.due = kept.next_due(*step.get_or_insert(due), cx.now);
-                self.agenda.remove(&(due, id));
+                self.agenda.pop_first();
                 self.agenda.insert((kept.due, id));
-                self.check(cx, id);
+                kept.check(cx, &mut self.checks, id);
             }
         }
         for (trunk, sessions) in said {
@@ -396,21 +395,6 @@ impl Keeper {
             trunks.extend(supervisor.reached().filter_map(|to| self.trunks.to(cx, to, settings, me, |_| true)));
         }
         trunks.into_iter().for_each(|trunk| self.trunks.say(cx, trunk, &[]));
-    }
-
-    /// Has `status` called for a worker, if it would call it.
-    fn check(&mut self, cx: &mut Context<'_>, id: WorkerId) {
-        let is_wanted = |kept: &&mut Box<Kept>| kept.duties.status.is_some() && kept.check.is_none();
-        let Some(kept) = self.kept.get_mut(&id).filter(is_wanted) else { return };
-        kept.unchecked += 1;
-        if kept.unchecked < kept.duties.status_beats {
-            return;
-        }
-        kept.unchecked = 0;
-        self.last_id += 1;
-        kept.check = Some(self.last_id);
-        self.checks.add(self.last_id, id);
-        cx.out.push(Action::Check(self.last_id, Arc::clone(&kept.probe)));
     }
 }
 
@@ -458,6 +442,19 @@ impl Kept {
         if self.wakes { Duration::ZERO } else { self.heartbeat / parts }
     }
 
+    /// Has `status` called, if the worker would call it.
+    fn check(&mut self, cx: &mut Context<'_>, backlog: &mut Backlog, id: WorkerId) {
+        if self.duties.status.is_none() || self.check.is_some() {
+            return;
+        }
+        self.unchecked += 1;
+        if self.unchecked >= self.duties.status_beats {
+            let call = backlog.add(id);
+            (self.unchecked, self.check) = (0, Some(call));
+            cx.out.push(Action::Check(call, Arc::clone(&self.probe)));
+        }
+    }
+
     /// Whether the script takes too long. Asked once in a heartbeat.
     fn is_stuck(&mut self, cx: &mut Context<'_>, backlog: &Backlog) -> bool {
         let Some(call) = self.check else {
@@ -498,10 +495,8 @@ impl Kept {
         if !resources.prolong_of(id).is_some_and(|supervisor| supervisor.vote_again(cx.now, &held.ask)) {
             return false;
         }
-        if self.votes.len() == MAX_ROUNDS {
-            self.votes.pop_front();
-        }
-        self.votes.push_back((cx.now, 1));
+        self.votes.rotate_right(1);
+        self.votes[0] = Some((cx.now, 1));
         true
     }
 }

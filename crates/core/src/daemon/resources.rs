@@ -102,11 +102,11 @@ impl Resources {
         let known: Vec<usize> = self.agenda.range(..=(now, usize::MAX)).map(|(_, at)| *at).collect();
         for at in known {
             // What it expects may come later by now.
-            let deadline = self.list.get(at).and_then(Supervisor::next_deadline);
-            if self.changed.contains(&at) || deadline.is_some_and(|deadline| deadline <= now) {
-                self.changed.insert(at);
-            } else {
+            if !self.changed.contains(&at) {
                 self.look(at);
+            }
+            if self.known.get(at).and_then(|known| known.deadline).is_some_and(|deadline| deadline <= now) {
+                self.changed.insert(at);
             }
         }
         // Passing over the others costs nothing: only those that are named are touched.

@@ -329,6 +329,9 @@ impl Peers {
                 let again =
                     Said::Beat { seq, state, voters, ask: ask.clone(), shared: None, pause: pause.clone(), votes_kept };
                 peer.said = Some(again);
+                // As a rule it is the same here, and takes no memory of its own.
+                let shared =
+                    shared.map(|theirs| if theirs == settings.shared { settings.shared.clone() } else { theirs });
                 peer.shared = shared.or(peer.shared.take());
                 peer.state = state;
                 (peer.pause, peer.votes_kept) = (pause, votes_kept);

@@ -39,8 +39,8 @@ const MAX_ORDERS: usize = 64;
 /// cause the others as often as they like.
 const MAX_DUE_ORDERS: usize = 32;
 
-/// What waits for a worker.
-type Packet = (ToWorker, Vec<OwnedFd>);
+/// What waits for a worker. Boxed: its line and the task that sends it keep room for one.
+type Packet = Box<(ToWorker, Vec<OwnedFd>)>;
 
 /// All workers.
 #[derive(Debug)]
@@ -208,7 +208,7 @@ impl Workers {
         };
         let (orders, unsent) = outbox(MAX_ORDERS + MAX_DUE_ORDERS);
         // The first into an empty line: there is room.
-        let _ = orders.put((ToWorker::Setup(Box::new(setup)), theirs));
+        let _ = orders.put(Box::new((ToWorker::Setup(Box::new(setup)), theirs)));
         let kill = Rc::new(Notify::new());
         let (hurried, killed) = (Rc::clone(&hurry), Rc::clone(&kill));
         let handle = Handle { resource: name.clone(), lock: lock.clone(), orders, hurry: hurried, kill: killed, lease };
@@ -284,7 +284,7 @@ impl Workers {
         if !is_due && handle.orders.room() <= MAX_DUE_ORDERS {
             return false;
         }
-        match handle.orders.put((message, descriptors)) {
+        match handle.orders.put(Box::new((message, descriptors))) {
             Ok(()) => true,
             Err(Refused::Closed) => false,
             Err(Refused::Full) => {
@@ -413,9 +413,10 @@ async fn hear(title: &str, fork: &Fork, channel: &Channel, kill: &Notify) -> Opt
 
 /// Sends what waits, in order, as fast as the worker takes it.
 async fn send_all(channel: Rc<Channel>, mut unsent: Unsent<Packet>) {
-    while let Some((message, descriptors)) = unsent.recv().await {
+    while let Some(packet) = unsent.recv().await {
+        let (message, descriptors) = &*packet;
         let borrowed: Vec<_> = descriptors.iter().map(AsFd::as_fd).collect();
-        if let Err(error) = channel.send(&message, &borrowed).await {
+        if let Err(error) = channel.send(message, &borrowed).await {
             log::debug!("cannot tell a worker: {error}");
         }
     }

@@ -98,6 +98,9 @@ impl Peers {
             }
         }
         let due: Vec<Owed> = self.owed.extract_if(.., |owed| owed.id == id).collect();
+        // The next vote may be months away, and a node may have a thousand resources.
+        self.owed.shrink_to_fit();
+        self.writing.shrink_to_fit();
         for owed in due {
             let refused = result.is_err().then_some(Refusal::NotRecorded).or(owed.verdict.refused);
             self.give(cx, settings, owed.to, Verdict { refused, ..owed.verdict }, here);
