@@ -90,7 +90,9 @@ impl Worker {
             }
             true => members.why_not_ready(to),
             false if now < handover.answers_by => return,
-            false if members.is_connected(to) => Some(format!("{to} does not answer: nothing was stopped for it")),
+            false if members.is_connected(to) => Some(format!(
+                "{to} does not answer: nothing was stopped for it. If it is up, try again in a few seconds"
+            )),
             false => members.why_not_ready(to),
         };
         let Some(Handover { to, .. }) = self.handover.take() else { return };

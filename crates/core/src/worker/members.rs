@@ -418,8 +418,8 @@ impl Members {
         // Another one may be primary as well, and wait for the lease.
         let is_primary = |member: &&Member| member.role() == Some(Role::Primary);
         let primary = self.holder(now, base).or_else(|| self.list.iter().find(is_primary));
-        let primary = primary.ok_or("no primary is connected")?;
-        primary.say(base, Said::Fetch);
+        let address = primary.ok_or("no primary is connected")?.address.clone();
+        self.list.iter_mut().filter(|member| member.address == address).for_each(|primary| primary.fetch(base));
         self.awake = AWAKE_BEATS;
         Ok(())
     }

@@ -135,9 +135,8 @@ impl Members {
         member.is_called_beside = false;
         member.in_touch = member.in_touch.map(|(since, _)| (since, now));
         member.session = heard.session.or(member.session);
-        if let Some(why) = &heard.no_fetch {
-            let node = member.node.as_deref().unwrap_or_default();
-            base.tell(ToDaemon::HandOverRefused(format!("{node} does not hand it over: {why}")));
+        if let Some(why) = member.why_not_fetched(link, &heard) {
+            base.tell(ToDaemon::HandOverRefused(why));
         }
         let is_in_vain = is_forced_in_vain(base, &self.claim, &heard);
         self.mind_other_holder(now, base, link, &heard);

@@ -49,6 +49,8 @@ pub(super) struct Member {
     pub(super) next: Option<LinkId>,
     /// One was begun because this one is silent.
     pub(super) is_called_beside: bool,
+    /// It was asked for the resource over this connection, after this beat, and has not answered a later one.
+    pub(super) fetched: Option<(LinkId, u64)>,
     /// Since when it is connected, and when it has answered last; the same of before, when it is not.
     pub(super) in_touch: Option<(Instant, Instant)>,
 }
@@ -77,6 +79,7 @@ impl Member {
             is_outdated: false,
             next: None,
             is_called_beside: false,
+            fetched: None,
             in_touch: None,
         }
     }
@@ -119,6 +122,27 @@ impl Member {
     pub(super) fn say(&self, base: &mut Base, said: Said) {
         if let Link::Up { id, .. } = self.link {
             base.act(Action::Say(id, said));
+        }
+    }
+
+    /// Asks it for the resource.
+    pub(super) fn fetch(&mut self, base: &mut Base) {
+        if let Link::Up { id, seq, .. } = self.link {
+            self.fetched = Some((id, seq));
+            self.say(base, Said::Fetch);
+        }
+    }
+
+    /// Why it does not hand the resource over, by its answer. A question that was lost with its connection is refused by nobody: the operator would wait
+    /// for as long as all scripts may take.
+    pub(super) fn why_not_fetched(&mut self, link: LinkId, heard: &Heard) -> Option<String> {
+        let is_lost =
+            self.fetched.take_if(|(over, seq)| *over != link || heard.seq > *seq).is_some_and(|(over, _)| over != link);
+        let node = self.node.as_deref().unwrap_or_default();
+        match &heard.no_fetch {
+            Some(why) => Some(format!("{node} does not hand it over: {why}")),
+            None => (is_lost && heard.says_it_runs())
+                .then(|| format!("the connection to {node} was lost, and is back: it still runs there. Try again")),
         }
     }
 

@@ -1,6 +1,7 @@
 //! Who gives the resource to whom: by the word of an operator, by priority, and to one that was forced.
 
 use super::*;
+use crate::testing::lease::Peer;
 
 #[test]
 fn an_operator_moves_the_resource_to_the_best_or_to_the_named_node() {
@@ -34,6 +35,29 @@ fn friends_that_are_no_nodes_keep_nobody_from_handing_over() {
     assert_eq!(cluster.bench.farewell, Some(Farewell::HandedOver("b".to_string())));
 }
 
+const NO_ANSWER: &str = "b does not answer: nothing was stopped for it. If it is up, try again in a few seconds";
+
+/// What the operator is told by a standby that asks `b` for the resource, when something happens to `b` before that, and after it.
+fn fetched(before: fn(&mut Peer), after: fn(&mut Peer)) -> Vec<String> {
+    let mut cluster = Cluster::new(Role::Secondary, &["b", "c"], "", "");
+    (cluster.peer("b").role, cluster.peer("b").state) = (Role::Primary, State::Run);
+    cluster.wait(ms(2_500));
+    before(cluster.peer("b"));
+    cluster.order(Order::HandOver(Some("a".to_string())));
+    cluster.wait(s(1));
+    after(cluster.peer("b"));
+    cluster.wait(s(6));
+    refusals(&cluster)
+}
+
+#[test]
+fn the_operator_hears_when_the_question_for_the_resource_was_lost_with_its_connection() {
+    let (nothing, dies) = (|_: &mut Peer| {}, |b: &mut Peer| b.link = None);
+    assert_eq!(fetched(dies, nothing), ["the connection to b was lost, and is back: it still runs there. Try again"]);
+    assert!(fetched(nothing, dies).is_empty(), "it has arrived");
+    assert!(fetched(dies, |b| b.state = State::Stopping).is_empty(), "only the answer was lost");
+}
+
 /// Its host may have lost its power a moment ago: that is noticed later.
 #[test]
 fn nothing_is_stopped_for_a_node_that_does_not_answer() {
@@ -43,7 +67,7 @@ fn nothing_is_stopped_for_a_node_that_does_not_answer() {
     cluster.take();
     cluster.order(Order::HandOver(Some("b".to_string())));
     cluster.wait(ms(1_100));
-    let refused = ToDaemon::HandOverRefused("b does not answer: nothing was stopped for it".to_string());
+    let refused = ToDaemon::HandOverRefused(NO_ANSWER.to_string());
     assert_eq!(cluster.count(|action| *action == Action::Tell(refused.clone())), 1);
     assert_eq!((cluster.bench.farewell.take(), cluster.bench.state()), (None, State::Run));
 }
@@ -84,7 +108,7 @@ fn a_node_that_still_looks_is_waited_for_as_long_as_status_may_take_and_it_answe
     let mut cluster = too_early();
     cluster.peer("b").is_mute = true;
     cluster.wait(ms(1_100));
-    assert_eq!(refusals(&cluster), ["b does not answer: nothing was stopped for it"]);
+    assert_eq!(refusals(&cluster), [NO_ANSWER]);
     assert_eq!((cluster.bench.farewell.take(), cluster.bench.state()), (None, State::Run));
 }
 
