@@ -75,6 +75,9 @@ pub(crate) struct Guardian {
     stage: Stage,
     /// There is no time for a clean `stop`.
     in_haste: bool,
+    /// A reload has taken `kill_timeout` away, and the lender still waits no longer than that was. So `kill` is called once more, and `stop` after it: the
+    /// script may know it no more.
+    knew_kill: bool,
     has_failed: bool,
     deeds: Vec<Deed>,
 }
@@ -101,10 +104,12 @@ impl Guardian {
     /// The lender waits no longer than it has promised, whatever the file says by now.
     pub(crate) fn set_permit(&mut self, permit: Option<Permit>) {
         self.permit = permit;
+        self.knew_kill &= permit.is_some_and(|permit| permit.budget < self.limits.stop);
         self.hooks.set_limits(permit.map_or(self.limits, |permit| self.limits.ending_within(permit.budget)));
     }
 
     pub(crate) fn reconfigure(&mut self, resource: &Resource) {
+        self.knew_kill = (self.knew_kill || self.limits.knows_kill()) && resource.kill_timeout.is_none();
         self.limits = Limits::of(resource);
         self.set_permit(self.permit);
     }
@@ -161,7 +166,8 @@ impl Guardian {
         self.deeds.extend((!self.has_failed).then_some(Deed::Stopping));
         let is_late = self.expired(now).is_some();
         self.in_haste |= is_late;
-        let hook = if self.in_haste && self.limits.knows_kill() { Hook::Kill } else { Hook::Stop };
+        let may_kill = self.limits.knows_kill() || (self.knew_kill && self.is_ending());
+        let hook = if self.in_haste && may_kill { Hook::Kill } else { Hook::Stop };
         self.queue(now, |hooks, out| {
             hooks.push_urgent_stop(now, hook, reason, out);
             if is_late {
@@ -270,6 +276,11 @@ impl Guardian {
     fn on_finished(&mut self, now: Instant, finished: &Finished) {
         let Stage::Ending(tries) = &mut self.stage else { return };
         let is_stopped = match finished.hook {
+            Hook::Kill if !self.limits.knows_kill() => {
+                let reason = tries.reason.clone();
+                self.knew_kill = false;
+                return self.stop(now, reason);
+            }
             Hook::Stop | Hook::Kill if finished.outcome.is_success() => true,
             Hook::Stop | Hook::Kill => {
                 self.in_haste = true;

@@ -151,3 +151,26 @@ fn what_runs_under_a_lease_that_nobody_renews_is_not_stopped_in_peace() {
         assert_eq!(cluster.bench.state(), State::Stopped);
     }
 }
+
+#[test]
+fn a_kill_timeout_that_a_reload_takes_away_counts_until_the_votes_are_given_for_the_longer_stop() {
+    for (is_renewed, expected) in [(false, &[Hook::Kill, Hook::Stop][..]), (true, &[Hook::Stop])] {
+        let mut cluster = runs(KNOWS);
+        let next = lease_config(&["b", "c"], "", "lease 8 stop_timeout 5").resources.remove(0);
+        if !is_renewed {
+            is_cut_off(&mut cluster);
+        }
+        cluster.order(Order::Reconfigure(next.into()));
+        cluster.wait(s(1));
+        is_cut_off(&mut cluster);
+        while calls(&cluster).is_empty() {
+            cluster.wait(ms(100));
+        }
+        for hook in expected {
+            assert_ne!(cluster.bench.state(), State::Stopped);
+            cluster.bench.ends(*hook, 0);
+            cluster.settle();
+        }
+        assert_eq!(cluster.bench.state(), State::Stopped);
+    }
+}
