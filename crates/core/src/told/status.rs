@@ -77,7 +77,7 @@ pub(crate) fn detail(now: Instant, supervisor: &Supervisor, no_turn: Option<Stri
     detail.nodes = nodes(now, supervisor);
     detail.script = supervisor.failures(now).map(Failure::with_last_line).collect();
     detail.around = around(now, supervisor);
-    detail.differences = peers.differences(&settings.shared);
+    detail.differences = peers.differences(now, settings);
     let whereabouts = whereabouts(now, supervisor, &detail);
     detail.is_unsure = whereabouts.is_unsure() && !is_watched(supervisor);
     detail.troubles = troubles(now, supervisor, &detail, &whereabouts);

@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 
 use super::Peers;
 use super::peer::{Peer, Word};
-use crate::config::{Resource, Shared};
+use crate::config::Resource;
 use crate::lease::voter::Voter;
 use crate::lease::{Refusal, with_drift};
 use crate::time::{Duration, Instant};
@@ -54,15 +54,15 @@ impl Peers {
         Some((peer.role, peer.state))
     }
 
-    /// In which settings the files of others differ from that of this node.
-    pub(crate) fn differences(&self, ours: &Shared) -> Vec<Difference> {
+    /// In which settings the files of others differ from that of this node. One that has fallen silent may have read another one since.
+    pub(crate) fn differences(&self, now: Instant, settings: &Resource) -> Vec<Difference> {
         let mut found = Vec::new();
         let mut seen = BTreeMap::new();
-        let told = self.connected().filter(|peer| peer.is_proven);
+        let told = self.connected().filter(|peer| peer.is_proven && peer.is_current(now, settings));
         told.filter_map(|peer| Some((peer, peer.shared.as_ref()?)))
             .for_each(|(peer, shared)| _ = seen.insert(peer.node.as_str(), shared));
         for (node, theirs) in seen {
-            found.extend(ours.differences(theirs).map(|(setting, here, there)| Difference {
+            found.extend(settings.shared.differences(theirs).map(|(setting, here, there)| Difference {
                 node: node.to_string(),
                 setting: setting.to_string(),
                 here: here.to_string(),
