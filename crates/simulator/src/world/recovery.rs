@@ -33,8 +33,8 @@ impl World {
                 self.kernel.heal(*host, *other);
                 self.kernel.slow_down(*host, *other, Duration::ZERO);
             }
-            // What was refused while another change was under way is asked for again.
-            for after in [1, 10, 20] {
+            // What was refused while another change was under way is asked for again: last when a voter without its record has waited for the longest hold.
+            for after in [1, 10, 20, 120] {
                 self.at(self.kernel.now + beat * after, Fault::Hangup(*host));
             }
             // A node that was forgotten for more than one change is started anew.
