@@ -93,14 +93,14 @@ impl Hook {
 }
 
 /// How long each kind of hook may run.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Limits {
-    start: Duration,
-    stop: Duration,
+    pub(crate) start: Duration,
+    pub(crate) stop: Duration,
     /// `None`: the script knows no `kill`.
-    kill: Option<Duration>,
-    status: Duration,
-    other: Duration,
+    pub(crate) kill: Option<Duration>,
+    pub(crate) status: Duration,
+    pub(crate) other: Duration,
 }
 
 impl Limits {

@@ -6,6 +6,7 @@ use alloc::string::{String, ToString as _};
 
 use crate::config::{Part, Program};
 use crate::lease::record::{checksum, content};
+use crate::started::Started;
 
 const TITLE: &str = "hastmon runs 1\nresource ";
 
@@ -15,12 +16,12 @@ pub struct Leftover {
     /// The resource.
     pub resource: String,
     /// What has started it, and can stop it.
-    pub runs: Program,
+    pub runs: Started,
 }
 
 impl Leftover {
     /// The note. Later versions read it, so its form stays. `None`: a word of it has a line end.
-    pub fn text(resource: &str, runs: &Program) -> Option<String> {
+    pub fn text(resource: &str, runs: &Started) -> Option<String> {
         let text = format!("{TITLE}{resource}\n{}\n", runs.lines()?);
         let checksum = checksum(&text);
         Some(text + &checksum)
@@ -29,20 +30,20 @@ impl Leftover {
     /// Reads [`text`](Self::text), to the last byte; `None`: it is damaged.
     pub fn from_text(text: &str) -> Option<Self> {
         let (resource, lines) = content(text)?.strip_prefix(TITLE)?.split_once('\n')?;
-        Some(Self { resource: resource.to_string(), runs: Program::from_lines(lines)? })
+        Some(Self { resource: resource.to_string(), runs: Started::from_lines(lines)? })
     }
 
     /// Without the scripts that are gone: they stop nothing, and the node would wait for them for ever. `None`: nothing is left.
     pub fn without(self, gone: &[String]) -> Option<Self> {
-        let runs = match self.runs {
+        let exec = match self.runs.exec {
             Program::Script(path) if gone.contains(&path) => return None,
-            Program::Script(_) => self.runs,
+            Program::Script(_) => self.runs.exec,
             Program::Parts(mut parts) => {
                 parts.retain(|part| !matches!(part, Part::Exec(path) if gone.contains(path)));
                 (!parts.is_empty()).then_some(Program::Parts(parts))?
             }
         };
-        Some(Self { runs, ..self })
+        Some(Self { runs: Started { exec, ..self.runs }, ..self })
     }
 }
 
@@ -51,12 +52,12 @@ mod tests {
     use super::*;
 
     fn left(lines: &str) -> Leftover {
-        Leftover { resource: "my web".into(), runs: Program::from_lines(lines).unwrap() }
+        Leftover { resource: "my web".into(), runs: Started::from_lines(lines).unwrap() }
     }
 
     #[test]
     fn a_note_is_read_as_it_was_written_and_only_as_a_whole() {
-        let left = left("address 192.0.2.9/24\nexec \"/srv/my web\"");
+        let left = left("address 192.0.2.9/24\nexec \"/srv/my web\"\nlimits_ms 1 2 3 4 5");
         let text = Leftover::text(&left.resource, &left.runs).unwrap();
         assert!(
             text.starts_with("hastmon runs 1\nresource my web\naddress 192.0.2.9/24\nexec \"/srv/my web\"\n"),

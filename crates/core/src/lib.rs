@@ -26,6 +26,7 @@ pub mod pause;
 pub mod rate_limit;
 pub mod rest;
 pub mod roles;
+pub mod started;
 pub mod succession;
 pub mod supervisor;
 #[cfg(test)]

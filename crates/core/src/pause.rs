@@ -13,8 +13,9 @@ use core::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::config::{MAX_NAME_LEN, Program};
+use crate::config::MAX_NAME_LEN;
 use crate::lease::record::{checksum, content};
+use crate::started::Started;
 use crate::time::{Duration, Instant};
 use crate::types::Role;
 
@@ -187,7 +188,7 @@ pub struct PauseRecord {
     /// A majority kept its votes for this node: what runs here may go on.
     pub kept: bool,
     /// What that is. The configuration may have something else at the next start, which would not find it.
-    pub runs: Option<Program>,
+    pub runs: Option<Started>,
 }
 
 /// In front of each line of what runs.
@@ -213,7 +214,7 @@ impl PauseRecord {
             }
             text += &format!("by {by}\n");
         }
-        let runs = self.runs.as_ref().and_then(Program::lines).filter(|lines| lines.len() < MAX_PROGRAM_LEN / 2);
+        let runs = self.runs.as_ref().and_then(Started::lines).filter(|lines| lines.len() < MAX_PROGRAM_LEN / 2);
         runs.iter().flat_map(|lines| lines.lines()).for_each(|line| text += &format!("{RUNS}{line}\n"));
         // No name has a line end in it.
         text += &format!("node {node}\nresource {}\n", self.resource);
@@ -240,7 +241,7 @@ impl PauseRecord {
             },
             role: field("role")?.parse().ok()?,
             kept: number("kept")? != 0,
-            runs: Program::from_lines(&runs.join("\n")).filter(|_| !runs.is_empty()),
+            runs: Started::from_lines(&runs.join("\n")).filter(|_| !runs.is_empty()),
         })
     }
 }
@@ -255,7 +256,7 @@ mod tests {
     }
 
     fn record(pause: Pause) -> PauseRecord {
-        let runs = Some(Program::Script("/srv/my web.sh".into()));
+        let runs = Some(Started::from_lines("exec \"/srv/my web.sh\"\nlimits_ms 1 2 3 4 5").unwrap());
         PauseRecord { resource: "web".into(), pause, role: Role::Primary, kept: true, runs }
     }
 

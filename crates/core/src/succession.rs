@@ -10,6 +10,7 @@ use crate::lease::{Grant, Unasked, Voters};
 use crate::names::Names;
 use crate::pause::PauseRecord;
 use crate::roles::{Kept, Roles};
+use crate::started::Started;
 use crate::time::{Duration, Instant};
 use crate::timing::terms;
 use crate::types::Role;
@@ -58,7 +59,7 @@ pub struct Bequest {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Left {
     /// What has started it.
-    pub runs: Program,
+    pub runs: Started,
     /// That worker is still there, and stops it. If that works, nothing is left to do.
     pub is_in_hand: bool,
 }
@@ -148,10 +149,10 @@ impl Assignment {
 
     /// A worker of the daemon before was to stop what it ran, and has ended; `noted`: what it says may still run. This one does not begin where it was to
     /// stop what has stopped, or would not find what has not.
-    pub fn why_not_begin(&self, noted: Option<Program>) -> Option<Farewell> {
+    pub fn why_not_begin(&self, noted: Option<Started>) -> Option<Farewell> {
         match noted {
             None => self.only_stops().then_some(Farewell::AsOrdered),
-            Some(runs) => (runs != self.resource.exec).then_some(Farewell::Found(runs)),
+            Some(runs) => (runs.exec != self.resource.exec).then_some(Farewell::Found(runs)),
         }
     }
 

@@ -11,7 +11,8 @@ use crate::daemon::action::Action;
 use crate::daemon::ids::{ConnId, WorkerId};
 use crate::event::{Event, RoleReason, WorkerFault};
 use crate::originals::primaries::Originals;
-use crate::time::{Duration, Instant};
+use crate::started::Started;
+use crate::time::Instant;
 use crate::types::Role;
 use crate::worker::order::Order;
 use crate::worker::report::Report;
@@ -115,9 +116,7 @@ pub struct Supervisor {
     missed: Missed,
     nowhere: Nowhere,
     /// What runs where the configuration has something else by now: nothing is exchanged during a pause, nor when it could not be stopped.
-    runs_as_before: Option<Program>,
-    /// What the file had before its last change of the script or the parts, with the `kill_timeout` of that time.
-    former: Option<(Program, Option<Duration>)>,
+    runs_as_before: Option<Started>,
     /// The file has made a witness of this node, or a node of a witness, and that has had to wait.
     is_to_follow_file: bool,
 }
@@ -152,7 +151,7 @@ impl Supervisor {
             faulty: None,
             hold_off_until: None,
             worker: Process::None,
-            latest: Latest::new(now, Program::default(), false),
+            latest: Latest::new(now, Started::default(), false),
             report: None,
             told: Role::Init,
             told_before: Role::Init,
@@ -172,14 +171,18 @@ impl Supervisor {
             missed: Missed::default(),
             nowhere: Nowhere::default(),
             runs_as_before: None,
-            former: None,
             is_to_follow_file: false,
         }
     }
 
     /// What starts, stops and looks at the resource now.
     pub(crate) fn program(&self) -> &Program {
-        self.runs_as_before.as_ref().unwrap_or(&self.settings.exec)
+        self.runs_as_before.as_ref().map_or(&self.settings.exec, |runs| &runs.exec)
+    }
+
+    /// The same, to be remembered.
+    fn started(&self) -> Started {
+        self.runs_as_before.clone().unwrap_or_else(|| Started::by(&self.settings))
     }
 
     /// The configuration in force.

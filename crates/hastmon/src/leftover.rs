@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use hastmon_core::config::Resource;
 use hastmon_core::leftover::Leftover;
+use hastmon_core::started::Started;
 
 use crate::file_name::beside;
 use crate::note;
@@ -16,8 +17,8 @@ fn path_beside(lock: &Path) -> PathBuf {
 
 /// To be called while the lock is held.
 pub(crate) fn write(lock: &Path, resource: &Resource) -> io::Result<()> {
-    let text =
-        Leftover::text(&resource.name, &resource.exec).ok_or_else(|| io::Error::other("a word has a line end"))?;
+    let text = Leftover::text(&resource.name, &Started::by(resource))
+        .ok_or_else(|| io::Error::other("a word has a line end"))?;
     note::write(&path_beside(lock), &text)
 }
 
@@ -45,7 +46,8 @@ pub(crate) fn find(
 /// What is noted, as far as it can still be stopped.
 pub(crate) fn read(lock: &Path) -> Option<Leftover> {
     let left = Leftover::from_text(&note::read(&path_beside(lock))?.0)?;
-    let gone: Vec<String> = left.runs.scripts().filter(|path| !Path::new(path).exists()).map(str::to_owned).collect();
+    let gone: Vec<String> =
+        left.runs.exec.scripts().filter(|path| !Path::new(path).exists()).map(str::to_owned).collect();
     for path in &gone {
         log::warn!(target: &left.resource, "{path} is gone, and what it has started may still run on this node: look, and stop it by hand");
     }
@@ -57,13 +59,11 @@ mod tests {
     use std::fs;
     use std::os::unix::fs::PermissionsExt as _;
 
-    use hastmon_core::config::Program;
-
     use super::*;
 
     fn noted(directory: &Path, script: &str) -> PathBuf {
         let lock = directory.join("pid.web");
-        let text = Leftover::text("web", &Program::Script(script.into())).unwrap();
+        let text = Leftover::text("web", &script.into()).unwrap();
         fs::write(path_beside(&lock), text).unwrap();
         fs::set_permissions(path_beside(&lock), fs::Permissions::from_mode(0o600)).unwrap();
         assert_eq!(crate::file_name::owner_of(&path_beside(&lock)), Some(lock.clone()));
@@ -75,7 +75,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let lock = noted(directory.path(), "/bin/sh");
         let found = |configured| find([lock.clone()].into_iter(), |_| configured).next();
-        let left = Leftover { resource: "web".to_string(), runs: Program::Script("/bin/sh".into()) };
+        let left = Leftover { resource: "web".to_string(), runs: "/bin/sh".into() };
         let held = Pidfile::acquire(&lock).unwrap();
         assert_eq!(found(false), Some((lock.clone(), left.clone(), true)));
         held.remove().unwrap();

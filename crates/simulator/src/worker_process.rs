@@ -6,8 +6,10 @@ use std::time::Duration;
 
 use hastmon_core::config::{Address, Key};
 use hastmon_core::daemon::WorkerId;
+use hastmon_core::hooks::Limits;
 use hastmon_core::hooks::{Call, Hook};
 use hastmon_core::lease::Voters;
+use hastmon_core::started::Started;
 use hastmon_core::time::Instant;
 use hastmon_core::types::{Role, State};
 use hastmon_core::wire::nv::List;
@@ -361,11 +363,10 @@ impl WorkerProcess {
 
     /// Does what was decided; its last words, if that was the end.
     fn carry_out(&mut self, kernel: &mut Kernel, actions: Vec<Action>) -> Option<Farewell> {
-        let noted = &mut kernel.host_mut(self.host).noted;
+        let (noted, resource) = (&mut kernel.host_mut(self.host).noted, self.core.resource());
+        let is_current = |noted: &Started| noted.exec == resource.exec && noted.limits == Some(Limits::of(resource));
         match self.core.leaves_something() {
-            Some(true) if noted.as_ref() != Some(&self.core.resource().exec) => {
-                *noted = Some(self.core.resource().exec.clone())
-            }
+            Some(true) if !noted.as_ref().is_some_and(is_current) => *noted = Some(Started::by(resource)),
             Some(false) => *noted = None,
             Some(true) | None => {}
         }

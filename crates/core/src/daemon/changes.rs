@@ -9,6 +9,7 @@ use crate::config::{Config, Resource};
 use crate::daemon::resources::Resources;
 use crate::event::Event;
 use crate::pause::PauseRecord;
+use crate::started::Started;
 use crate::succession::Earlier;
 use crate::supervisor::{Context, Supervisor};
 
@@ -134,10 +135,12 @@ impl Daemon {
             let is_spared = runs_on && left.as_ref().is_some_and(|left| !left.is_in_hand);
             match (pause, left.map(|left| left.runs)) {
                 (Some(record), left) if record.kept && record.pause.paused.is_some() => {
-                    forgotten.push(PauseRecord { runs: record.runs.or(left.filter(|_| !is_spared)), ..record });
+                    // Its votes are kept: there is time for a clean `stop`.
+                    let runs = record.runs.or(left.filter(|_| !is_spared)).map(Started::without_kill);
+                    forgotten.push(PauseRecord { runs, ..record });
                 }
                 (_, Some(left)) if is_spared => {
-                    pass.out.push(Action::Event(Some(resource), Event::LeftBehind { runs: left.to_string() }));
+                    pass.out.push(Action::Event(Some(resource), Event::LeftBehind { runs: left.exec.to_string() }));
                 }
                 (_, runs @ Some(_)) => forgotten.push(PauseRecord { runs, ..PauseRecord::none(resource) }),
                 // A reload may bring it back. Nothing else holds until then.
@@ -145,13 +148,14 @@ impl Daemon {
             }
         }
         let all = self.resources.iter().map(Supervisor::settings);
-        // Nothing is known of its settings but what runs. It takes no part in anything but its end, which may take as long as any.
+        // Nothing is known of its settings but what runs, and it takes no part in anything but its end. Without limits of its own that may take as long as any.
         let longest = all.max_by_key(|settings| settings.stop_timeout).cloned();
         let Some(like) = longest.filter(|_| !forgotten.is_empty()) else { return };
         let mut list = self.resources.take();
         let mut cx = Context { now: pass.now, common: &mut self.common, out: pass.out };
         for record in forgotten {
             let settings = Resource { name: record.resource.clone(), kill_timeout: None, ..like.clone() };
+            let settings = record.runs.as_ref().map(|runs| runs.in_place_of(&settings)).unwrap_or(settings);
             let mut supervisor =
                 Supervisor::new(&mut cx, settings, &self.config.node, self.peers == PeerProtocol::Legacy);
             supervisor.end_forgotten(&mut cx, record);

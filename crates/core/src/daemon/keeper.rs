@@ -129,7 +129,7 @@ impl Keeper {
         // All are asked for at once, though one that is missing is reason enough to wait.
         let found: Vec<Option<(TrunkId, u64)>> = found.collect();
         let Some(sessions) = found.into_iter().collect::<Option<Vec<_>>>() else { return };
-        let (heartbeat, status_timeout) = (settings.heartbeat_interval, settings.status_timeout);
+        let (heartbeat, status_timeout) = (settings.heartbeat_interval, supervisor.script_settings().status_timeout);
         let due = cx.now + heartbeat;
         // Those that have begun together are not looked at together.
         let spread = |beats: u32| u32::try_from(id.0 % u64::from(beats.max(1))).unwrap_or_default();
@@ -403,7 +403,7 @@ fn probe(supervisor: &Supervisor, duties: &Duties) -> Arc<Probe> {
     Arc::new(Probe {
         resource: supervisor.settings().name.clone(),
         exec: supervisor.program().clone(),
-        limit: supervisor.settings().status_timeout,
+        limit: supervisor.script_settings().status_timeout,
         role: supervisor.role(),
         epoch: duties.lease.as_ref().map(|held| held.ask.epoch),
     })

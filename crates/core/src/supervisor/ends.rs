@@ -4,11 +4,11 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
 use super::{Context, Process, Supervisor};
-use crate::config::Program;
 use crate::daemon::ids::WorkerId;
 use crate::event::{Event, GiveUp, RoleReason, WorkerNext};
 use crate::failures::Failure;
 use crate::hooks::SignalName;
+use crate::started::Started;
 use crate::time::Duration;
 use crate::types::{Role, State};
 use crate::worker::report::Farewell;
@@ -48,7 +48,7 @@ pub(super) struct Ends {
     /// What the starts came to after which this node gave up, last; or the `stop` that is tried again.
     pub(super) gave_up_over: Vec<Failure>,
     /// The last worker died, or could not stop what it had in hand, and that may still run: the script that can stop it.
-    pub(super) left_running: Option<Program>,
+    pub(super) left_running: Option<Started>,
     /// How many workers in a row have said that they could not.
     pub(super) stops_in_vain: u32,
     /// Workers that were started for that since the resource is to leave.
@@ -212,7 +212,7 @@ impl Supervisor {
             WorkerExit::Farewell(_) => {
                 self.mind_exchange();
                 let is_left = had_it_in_hand && stop_failed && nobody_follows;
-                self.ends.left_running = is_left.then(|| self.latest.exec.clone());
+                self.ends.left_running = is_left.then(|| self.latest.runs.clone());
                 self.ends.stops_in_vain = if is_left { self.ends.stops_in_vain.saturating_add(1) } else { 0 };
             }
             WorkerExit::NotStarted(_) => self.told = self.told_before,
@@ -220,7 +220,7 @@ impl Supervisor {
             WorkerExit::Code(_) | WorkerExit::Signal(_) if self.leaving && self.is_paused() && self.runs_for_ever() => {
             }
             WorkerExit::Code(_) | WorkerExit::Signal(_) if had_it_in_hand => {
-                self.ends.left_running = Some(self.latest.exec.clone());
+                self.ends.left_running = Some(self.latest.runs.clone());
                 // No votes are kept for what a primary was to stop: a pause that has come since changes nothing about that.
                 self.ends.must_stop |= self.told == Role::Primary && self.role != Role::Primary;
                 // It may have been the only one to know of a lease from before the start of this daemon.

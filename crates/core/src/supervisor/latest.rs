@@ -1,13 +1,13 @@
 //! The worker that was started last: made anew with each, so that nothing of the one before is left over.
 
 use super::watchdog::Watch;
-use crate::config::Program;
+use crate::started::Started;
 use crate::time::Instant;
 
 #[derive(Debug, Default)]
 pub(super) struct Latest {
     pub(super) began: Instant,
-    pub(super) exec: Program,
+    pub(super) runs: Started,
     /// It was started to be primary.
     pub(super) acts_as_primary: bool,
     /// It has a process. Until then it waits for others of this node to begin.
@@ -42,7 +42,7 @@ pub(super) enum Rests {
 }
 
 impl Latest {
-    pub(super) fn new(now: Instant, exec: Program, acts_as_primary: bool) -> Self {
-        Self { began: now, exec, acts_as_primary, heard: now, spoke: now, replace_at: now, ..Self::default() }
+    pub(super) fn new(now: Instant, runs: Started, acts_as_primary: bool) -> Self {
+        Self { began: now, runs, acts_as_primary, heard: now, spoke: now, replace_at: now, ..Self::default() }
     }
 }

@@ -102,7 +102,7 @@ impl Supervisor {
         let (silence, end) = match self.latest.rests {
             // One of many is more likely late than frozen, and another in its place would be later still: all of them may have lost their leases at once.
             rests if self.latest.is_one_of_many => {
-                let grace = grace.max(self.settings.last_budget() / MANY_GRACE_PARTS);
+                let grace = grace.max(self.script_settings().last_budget() / MANY_GRACE_PARTS);
                 (Some(self.latest.replace_at).filter(|_| rests != Rests::Sleeps), end.map(|until| until + grace))
             }
             Rests::Sleeps if early >= MIN_REPLACE / 2 => (None, end.map(|until| until - early)),
@@ -133,7 +133,7 @@ impl Supervisor {
         let limit = (lease - self.settings.heartbeat_interval / 2).max(MIN_REPLACE).min(lease.max(MIN_REPLACE));
         let limit = match self.report {
             // It may be ending what its predecessor has left: the next one would have to do the same.
-            None => limit.max(orphan::longest_wait(&self.settings) + MIN_REPLACE),
+            None => limit.max(orphan::longest_wait(&self.script_settings()) + MIN_REPLACE),
             Some(_) if self.stands_by() => (self.worker_silence_limit() * STANDBY_TIMES).max(MIN_STANDBY_REPLACE),
             Some(_) => limit,
         };

@@ -512,7 +512,7 @@ fn what_is_paused_keeps_its_script_and_gets_the_new_one_when_that_is_over() {
     bench.set_role(Role::Primary);
     pause(&mut bench, None);
     bench.reports(State::Run, Some(lease(3, Some(FOR_EVER))));
-    assert_eq!(on_disk(&mut bench).runs, Some("/old".into()));
+    assert_eq!(on_disk(&mut bench).runs.unwrap().exec, "/old".into());
     bench.take();
     bench.reload(with_script("/new"));
     assert!(bench.told().contains(&Event::Reconfigured { restart: false, after_pause: true }));
@@ -607,4 +607,26 @@ fn a_secondary_gives_back_the_vote_that_it_has_kept_for_itself_though_it_wants_t
         let is_freed = |action: &Action| matches!(action, Action::Record { record, .. } if record.hold.is_zero());
         assert_eq!(bench.actions.iter().any(is_freed), gives_back, "{state} {is_asking}");
     }
+}
+
+#[test]
+fn a_script_of_before_has_its_own_limits_after_a_restart() {
+    let mut config = with_script("/old");
+    (config.resources[0].stop_timeout, config.resources[0].kill_timeout) = (s(600), Some(s(1)));
+    let mut bench = DaemonBench::without_record(config);
+    bench.set_role(Role::Primary);
+    pause(&mut bench, None);
+    bench.reports(State::Run, Some(lease(3, Some(FOR_EVER))));
+    let record = PauseRecord::from_text(&on_disk(&mut bench).to_text(0), 0).unwrap();
+    let mut bench = started(with_script("/new"), record);
+    let [(_, next)] = &bench.started()[..] else { panic!("{:?}", bench.actions) };
+    let next = &next.resource;
+    assert_eq!((&next.exec, next.stop_timeout, next.kill_timeout), (&"/old".into(), s(600), Some(s(1))));
+    // The worker is not killed in the midst of that `stop`.
+    resume(&mut bench);
+    for _ in 0..600 {
+        bench.reports(State::Stopping, Some(lease(0, Some(bench.now + s(3)))));
+        bench.wait(s(1));
+    }
+    assert!(!bench.actions.iter().any(|action| matches!(action, Action::KillWorker(_))));
 }

@@ -120,7 +120,7 @@ impl Supervisor {
             _ if self.is_to_be_primary() => Role::Primary,
             role => role,
         };
-        let runs = kept.then(|| self.program().clone());
+        let runs = kept.then(|| self.started());
         let record = PauseRecord { resource, pause: pause.clone(), role, kept, runs };
         if self.notes.recorded.as_ref().is_some_and(|(_, recorded)| *recorded == record) {
             return;

@@ -1,11 +1,12 @@
 //! The process of the worker: decides which one begins, what it is told first, and how it is told to end. Its silence is minded in `liveness.rs`,
 //! what follows from its end in `ends.rs`.
 
+use alloc::borrow::Cow;
 use alloc::boxed::Box;
 use alloc::string::{String, ToString};
 
 use super::{Context, Latest, Process, Supervisor};
-use crate::config::{Program, Resource};
+use crate::config::Resource;
 use crate::daemon::action::Action;
 use crate::daemon::ids::WorkerId;
 use crate::event::Event;
@@ -13,6 +14,7 @@ use crate::guardian::{LAST_STOP_PAUSE, LAST_STOP_TRIES};
 use crate::hooks::{KILL_GRACE, TERM_GRACE};
 use crate::lease::Unasked;
 use crate::names::Names;
+use crate::started::Started;
 use crate::time::{Duration, Instant, Told};
 use crate::types::Role;
 use crate::worker::assignment::{Assignment, LeasePart};
@@ -63,25 +65,25 @@ impl Supervisor {
         self.latest.is_started = true;
         self.notice.listen(now);
         self.note_alive(now);
+        let ends_by = self.ends_by(now);
         if let Process::Ending { kill_at: Some(kill_at), .. } = &mut self.worker {
-            *kill_at = now + end_budget(&self.settings);
+            *kill_at = ends_by;
         }
     }
 
-    /// The settings for a program that need not be that of the file. A script is called with `kill` only if its own file has said that it knows that: any
-    /// other one answers that all is well, and stops nothing.
-    fn settings_for(&self, exec: Program) -> Box<Resource> {
-        let kill_timeout = match &self.former {
-            _ if exec == self.settings.exec => self.settings.kill_timeout,
-            Some((former, kill_timeout)) if *former == exec => *kill_timeout,
-            _ => self.settings.kill_timeout.filter(|_| exec.scripts().next().is_none()),
-        };
-        Box::new(Resource { exec, kill_timeout, ..self.settings.clone() })
+    /// When the worker is killed that begins to end now.
+    fn ends_by(&self, now: Instant) -> Instant {
+        now + end_budget(&self.latest.runs.settings(&self.settings))
+    }
+
+    /// The settings with the limits that the worker goes by: it may have a script of before.
+    pub(crate) fn script_settings(&self) -> Cow<'_, Resource> {
+        self.worker().map_or(Cow::Borrowed(&self.settings), |_| self.latest.runs.settings(&self.settings))
     }
 
     /// Among originals a worker needs to know whether there are friends, not who they are: its assignment has to fit into one packet.
     pub(super) fn settings_for_worker(&self) -> Box<Resource> {
-        let mut settings = self.settings_for(self.program().clone());
+        let mut settings = Box::new(self.started().settings(&self.settings).into_owned());
         if self.is_legacy() {
             settings.friends.truncate(1);
         }
@@ -93,8 +95,8 @@ impl Supervisor {
 
     pub(super) fn start_worker(&mut self, cx: &mut Context<'_>) {
         let is_found = matches!(self.role, Role::Primary | Role::Secondary) && !self.leaving;
-        if let Some(exec) = self.ends.left_running.clone().filter(|exec| !is_found || exec != self.program()) {
-            self.start_last_worker(cx, exec);
+        if let Some(left) = self.ends.left_running.clone().filter(|left| !is_found || left.exec != *self.program()) {
+            self.start_last_worker(cx, left);
             return;
         }
         if self.leaving || (self.role, self.told) == (Role::Init, Role::Init) {
@@ -111,7 +113,7 @@ impl Supervisor {
         self.told_before = core::mem::replace(&mut self.told, role);
         let id = WorkerId(cx.new_id());
         self.worker = Process::Running(id);
-        self.latest = Latest::new(cx.now, self.program().clone(), role == Role::Primary);
+        self.latest = Latest::new(cx.now, self.started(), role == Role::Primary);
         self.note_alive(cx.now);
         let voters_before = self.voters_of_lease(cx.now);
         let stood_for = self.next.stood_for.as_deref().filter(|_| role == Role::Primary);
@@ -155,7 +157,7 @@ impl Supervisor {
 
     /// What a worker has left running would not be found by the worker that comes next, if any does. A secondary that is told to leave
     /// stops it, and does nothing else.
-    pub(super) fn start_last_worker(&mut self, cx: &mut Context<'_>, exec: Program) {
+    pub(super) fn start_last_worker(&mut self, cx: &mut Context<'_>, left: Started) {
         if self.leaving && self.ends.last_workers >= MAX_LAST_WORKERS {
             self.event(cx, Event::MayStillRun);
             self.ends.stays = true;
@@ -163,10 +165,10 @@ impl Supervisor {
             return;
         }
         self.ends.last_workers += 1;
-        self.latest = Latest::new(cx.now, exec.clone(), false);
+        self.latest = Latest::new(cx.now, left.clone(), false);
         self.told_before = self.told;
         let id = WorkerId(cx.new_id());
-        let mut resource = self.settings_for(exec);
+        let mut resource = Box::new(left.settings(&self.settings).into_owned());
         // It calls nobody, and its assignment has to fit into one packet.
         resource.friends.truncate(1);
         let assignment = Assignment {
@@ -193,7 +195,7 @@ impl Supervisor {
         if let Process::Running(id) = self.worker {
             // The next worker waits for that.
             let hurry = successor.as_deref() == Some(self.peers.me());
-            self.worker = Process::Ending { id, kill_at: Some(cx.now + end_budget(&self.settings)) };
+            self.worker = Process::Ending { id, kill_at: Some(self.ends_by(cx.now)) };
             cx.out.push(Action::Order { id, order: Order::End { reason: reason.to_string(), hurry, successor } });
         }
     }
@@ -202,7 +204,7 @@ impl Supervisor {
     pub(super) fn end_last_worker(&mut self, cx: &mut Context<'_>, id: WorkerId, reason: &str, goes_on: bool) {
         let kill_at = match self.worker {
             Process::Ending { kill_at, .. } => kill_at,
-            _ => Some(cx.now + end_budget(&self.settings)),
+            _ => Some(self.ends_by(cx.now)),
         };
         self.worker = Process::Ending { id, kill_at };
         cx.out.push(Action::Order { id, order: Order::Leave { reason: reason.to_string(), goes_on } });

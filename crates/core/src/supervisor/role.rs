@@ -5,13 +5,14 @@ use alloc::string::ToString;
 use super::context::Context;
 use super::turn::Turn;
 use super::{Process, Supervisor};
-use crate::config::{Program, Resource};
+use crate::config::Resource;
 use crate::daemon::action::Action;
 use crate::event::{Event, RoleReason};
 use crate::fence::is_pair;
 use crate::lease::voter::Voter;
 use crate::lease::{FOR_EVER, Voters};
 use crate::pause::{Flag, PauseRecord, TOO_LONG};
+use crate::started::Started;
 use crate::succession::{Earlier, Waiting};
 use crate::types::{Role, State};
 use crate::worker::order::Order;
@@ -46,16 +47,16 @@ impl Supervisor {
     }
 
     /// Stops what an earlier worker has left, unless the worker of this role finds it by itself.
-    fn end_leftover(&mut self, cx: &mut Context<'_>, left: Program, role: Role) {
+    fn end_leftover(&mut self, cx: &mut Context<'_>, left: Started, role: Role) {
         let looks = matches!(role, Role::Primary | Role::Secondary);
-        if looks && left == self.settings.exec {
+        if looks && left.exec == self.settings.exec {
             return;
         }
         if !looks {
             // So that a `stop` that fails is tried again.
             self.told = Role::Primary;
         }
-        self.event(cx, Event::LeftOver { runs: left.to_string() });
+        self.event(cx, Event::LeftOver { runs: left.exec.to_string() });
         self.ends.left_running = Some(left);
         self.start_worker(cx);
     }
@@ -180,12 +181,12 @@ impl Supervisor {
         }
         self.peers.reconfigure(cx.now, &self.settings, &settings, self.next.highest);
         self.go_on_as_one_of_two();
-        let runs = Some(self.program().clone()).filter(|_| self.role != Role::Init);
-        let restart = runs.as_ref().is_some_and(|runs| *runs != settings.exec);
+        let runs = Some(self.started()).filter(|_| self.role != Role::Init);
+        let restart = runs.as_ref().is_some_and(|runs| runs.exec != settings.exec);
         let is_witness = |settings: &Resource| settings.role_on_start == Role::Watchdog;
         self.is_to_follow_file ^= is_witness(&self.settings) != is_witness(&settings) && !self.is_legacy();
-        if settings.exec != self.settings.exec && self.runs_as_before.is_none() {
-            self.former = Some((self.settings.exec.clone(), self.settings.kill_timeout));
+        if self.latest.runs.exec == settings.exec {
+            self.latest.runs = Started::by(&settings);
         }
         self.settings = settings;
         self.runs_as_before = None;
@@ -230,8 +231,8 @@ impl Supervisor {
     }
 
     /// What is paused runs on as it is: another script would not find it.
-    fn note_program(&mut self, cx: &mut Context<'_>, runs: Option<Program>) {
-        self.runs_as_before = runs.filter(|runs| *runs != self.settings.exec);
+    fn note_program(&mut self, cx: &mut Context<'_>, runs: Option<Started>) {
+        self.runs_as_before = runs.filter(|runs| runs.exec != self.settings.exec);
         if self.runs_as_before.is_some() {
             self.event(cx, Event::Reconfigured { restart: false, after_pause: true });
         }
@@ -245,9 +246,9 @@ impl Supervisor {
     /// A worker has ended in order. What it could not stop stays in the care of the script that has started it: the new one would not find it.
     pub(super) fn mind_exchange(&mut self) {
         let state = self.report.as_ref().map(|report| report.state);
-        let is_old = self.latest.exec != self.settings.exec;
+        let is_old = self.latest.runs.exec != self.settings.exec;
         if state == Some(State::Failed) && is_old && matches!(self.role, Role::Primary | Role::Secondary) {
-            self.runs_as_before = Some(self.latest.exec.clone());
+            self.runs_as_before = Some(self.latest.runs.clone());
         } else if state == Some(State::Stopped) && self.could_not_exchange() {
             self.runs_as_before = None;
         }

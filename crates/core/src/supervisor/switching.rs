@@ -28,7 +28,7 @@ impl Supervisor {
     }
 
     pub(super) fn begin_switchover(&mut self, now: Instant, conn: ConnId, is_here: bool) -> Result<Switchover, String> {
-        let switchover = Switchover::new(now, conn, &self.settings);
+        let switchover = Switchover::new(now, conn, &self.script_settings());
         if !is_here {
             return self.may_hand_over(now).map(|()| switchover);
         }
@@ -89,7 +89,7 @@ impl Supervisor {
     pub(super) fn on_wanted(&mut self, cx: &mut Context<'_>, conn: ConnId, node: String) {
         match self.may_hand_over(cx.now) {
             Ok(()) => {
-                self.wanted_by = Some((conn, Switchover::new(cx.now, conn, &self.settings).deadline()));
+                self.wanted_by = Some((conn, Switchover::new(cx.now, conn, &self.script_settings()).deadline()));
                 self.order(cx, Order::HandOver(Some(node)));
             }
             Err(why) => self.peers.refuse_fetch(conn, why),

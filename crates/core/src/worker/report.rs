@@ -5,11 +5,11 @@ use alloc::vec::Vec;
 
 use serde::{Deserialize, Serialize};
 
-use crate::config::Program;
 use crate::event::GiveUp;
 use crate::failures::Failure;
 use crate::fence::Testimony;
 use crate::fitness::Unfit;
+use crate::started::Started;
 use crate::time::{Duration, Instant};
 use crate::types::{Role, State};
 
@@ -129,5 +129,5 @@ pub enum Farewell {
     /// It has stopped the resource for this node to start it.
     HandedOver(String),
     /// It has not begun: the worker before it could not stop what this other script has started.
-    Found(Program),
+    Found(Started),
 }

@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::rc::Rc;
 
+use hastmon_core::hooks::Limits;
 use hastmon_core::worker::Worker;
 
 use super::orphan::Notebook;
@@ -15,13 +16,13 @@ pub(super) struct Files {
     /// `None`: nobody can find it.
     lock: Option<Pidfile>,
     notebook: Option<Rc<Notebook>>,
-    /// Whether it is noted that the resource may run; `None`: as the worker before has left it.
-    is_noted: Option<bool>,
+    /// Whether it is noted that the resource may run, and with which limits; `None`: as the worker before has left it.
+    noted: Option<(bool, Limits)>,
 }
 
 impl Files {
     pub(super) const fn new(resource: String, lock: Option<Pidfile>, notebook: Option<Rc<Notebook>>) -> Self {
-        Self { resource, lock, notebook, is_noted: None }
+        Self { resource, lock, notebook, noted: None }
     }
 
     /// Where the lock is.
@@ -32,9 +33,10 @@ impl Files {
     /// Notes that the resource may run, or that it does not. To be called before a script is.
     #[inline(never)]
     pub(super) fn note(&mut self, worker: &Worker) {
-        let Some(may_run) = worker.leaves_something().filter(|may_run| self.is_noted != Some(*may_run)) else { return };
-        self.is_noted = Some(may_run);
-        let Some(lock) = self.lock() else { return };
+        let Some(may_run) = worker.leaves_something() else { return };
+        let due = (may_run, Limits::of(worker.resource()));
+        let is_news = self.noted.replace(due) != Some(due);
+        let Some(lock) = self.lock().filter(|_| is_news) else { return };
         if !may_run {
             leftover::remove(lock);
         } else if let Err(error) = leftover::write(lock, worker.resource()) {
@@ -60,7 +62,7 @@ impl Files {
                 return false;
             }
         }
-        self.is_noted = None;
+        self.noted = None;
         let noted = self.notebook.as_ref().map_or(Ok(()), |notebook| notebook.renew(&path));
         if let Err(error) = noted {
             log::warn!(target: &self.resource, "cannot note beside {} which call of the script runs: {error}", path.display());

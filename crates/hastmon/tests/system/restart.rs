@@ -286,6 +286,19 @@ fn what_is_left_when_daemon_worker_and_record_are_gone_is_killed_and_not_stopped
 }
 
 #[test]
+fn what_is_left_of_a_resource_that_the_file_has_no_more_is_killed_if_its_own_file_has_said_so() {
+    let lab = Plan::new(&["a", "b", "w"]).lease().in_resource("kill_timeout 1").loopback();
+    lab.run_standard();
+    let worker = wait_some("there is a worker", || lab.worker("a", PRIMARY));
+    lab.kill("a");
+    process::signal(worker, Signal::KILL);
+    lab.write_config(&lab.standard_config().replace("resource res", "resource other").replace("kill_timeout 1", ""));
+    lab.start("a");
+    lab.wait_call("a", "down res", 1);
+    assert_eq!((lab.count("a", "kill res"), lab.count("a", "stop res")), (1, 0));
+}
+
+#[test]
 fn a_standby_has_its_role_after_a_restart_and_that_of_the_file_after_a_stop() {
     let lab = running();
     assert_eq!(lab.ctl("b", &["leave"]).code, 0);

@@ -3,9 +3,10 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use hastmon_core::config::{Config, DEFAULT_MAX_HOOKS, Program};
+use hastmon_core::config::{Config, DEFAULT_MAX_HOOKS};
 use hastmon_core::lease::record::Record;
 use hastmon_core::pause::PauseRecord;
+use hastmon_core::started::Started;
 use hastmon_core::succession::{Bequest, Waiting};
 use hastmon_core::time::{Instant, look_after};
 
@@ -41,7 +42,7 @@ pub(crate) struct Host {
     /// That one was killed, and had no daemon to remove its lock.
     pub(crate) is_lock_left: bool,
     /// What a worker has noted as running.
-    pub(crate) noted: Option<Program>,
+    pub(crate) noted: Option<Started>,
     /// The daemon has found a note whose worker was still there: its first worker reads that.
     pub(crate) is_note_read: bool,
     /// The resource runs.

@@ -1,0 +1,133 @@
+//! What has started a resource, and can stop it. It is remembered beside the configuration: another script would not find what this one has started, and
+//! the times of another file are not made for it.
+
+use alloc::borrow::Cow;
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use serde::{Deserialize, Serialize};
+
+use crate::config::{Program, Resource};
+use crate::hooks::Limits;
+use crate::time::Duration;
+
+/// In front of the last line: the limits of `start`, `stop`, `status` and the other events, and of `kill` where that is known.
+const LIMITS: &str = "\nlimits_ms";
+
+/// The script or the parts, with the time limits of their own file.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Started {
+    /// What has run `start`.
+    pub exec: Program,
+    /// `None`: an earlier version has not written them down.
+    pub limits: Option<Limits>,
+}
+
+impl Started {
+    /// What a worker with these settings starts.
+    pub fn by(resource: &Resource) -> Self {
+        Self { exec: resource.exec.clone(), limits: Some(Limits::of(resource)) }
+    }
+
+    /// The settings for this program: those of `today`, with its own limits unless `today` is about the same program. Its end has no less time than
+    /// `today` says: the timer of the hardware is set by that.
+    pub(crate) fn settings<'a>(&self, today: &'a Resource) -> Cow<'a, Resource> {
+        if self.exec == today.exec {
+            return Cow::Borrowed(today);
+        }
+        let mut own = self.in_place_of(today);
+        let last = own.kill_timeout.as_mut().unwrap_or(&mut own.stop_timeout);
+        *last = today.last_budget().max(*last);
+        Cow::Owned(own)
+    }
+
+    /// These settings, with this program and its limits. A script is called with `kill` only if its own file has said that it knows that: any other one
+    /// answers that all is well, and stops nothing.
+    pub(crate) fn in_place_of(&self, other: &Resource) -> Resource {
+        let kill = other.kill_timeout.filter(|_| self.exec.scripts().next().is_none());
+        let limits = self.limits.unwrap_or(Limits { kill, ..Limits::of(other) });
+        Resource {
+            exec: self.exec.clone(),
+            start_timeout: limits.start,
+            stop_timeout: limits.stop,
+            kill_timeout: limits.kill,
+            status_timeout: limits.status,
+            hook_timeout: limits.other,
+            ..other.clone()
+        }
+    }
+
+    /// The same, where there is time for a clean `stop` whatever happens.
+    #[must_use]
+    pub(crate) fn without_kill(self) -> Self {
+        Self { limits: self.limits.map(|limits| Limits { kill: None, ..limits }), ..self }
+    }
+
+    /// For files of our own. `None`: a word of it has a line end.
+    pub(crate) fn lines(&self) -> Option<String> {
+        let exec = self.exec.lines()?;
+        let Some(Limits { start, stop, kill, status, other }) = self.limits else { return Some(exec) };
+        let all = [start, stop, status, other].into_iter().chain(kill);
+        Some(all.fold(exec + LIMITS, |text, limit| format!("{text} {}", limit.as_nanos().div_ceil(1_000_000))))
+    }
+
+    /// Reads [`lines`](Self::lines).
+    pub(crate) fn from_lines(lines: &str) -> Option<Self> {
+        let Some((exec, limits)) = lines.rsplit_once(LIMITS) else {
+            return Some(Self { exec: Program::from_lines(lines)?, limits: None });
+        };
+        let limits = limits.split_whitespace().map(|ms| ms.parse().ok().map(Duration::from_millis));
+        let [start, stop, status, other, ref kill @ ..] = limits.collect::<Option<Vec<_>>>()?[..] else { return None };
+        let limits = Limits { start, stop, kill: kill.first().copied(), status, other };
+        Some(Self { exec: Program::from_lines(exec)?, limits: Some(limits) })
+    }
+}
+
+/// A script of whose limits nothing is known.
+impl From<&str> for Started {
+    fn from(path: &str) -> Self {
+        Self { exec: path.into(), limits: None }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::lease::lease_config;
+    use crate::testing::ms;
+
+    fn resource(exec: &str, inside: &str) -> Resource {
+        Resource { exec: exec.into(), ..lease_config(&["b"], "", inside).resources.remove(0) }
+    }
+
+    #[test]
+    fn it_is_read_as_it_was_written() {
+        let knows_kill = Started::by(&resource("/srv/my web", "kill_timeout 333ms"));
+        assert_eq!(knows_kill.lines().unwrap(), "exec \"/srv/my web\"\nlimits_ms 60000 60000 5000 20000 333");
+        for started in [knows_kill.clone(), knows_kill.without_kill(), "/srv/web".into()] {
+            assert_eq!(Started::from_lines(&started.lines().unwrap()), Some(started));
+        }
+        assert_eq!(Started::from_lines("exec /srv/web\nlimits_ms 1 2 3"), None);
+        assert_eq!(Started::from_lines("exec /srv/web\nlimits_ms 1 2 3 soon"), None);
+    }
+
+    #[test]
+    fn a_script_of_before_has_the_limits_of_its_own_file() {
+        let today = resource("/new", "kill_timeout 200ms");
+        for inside in ["stop_timeout 20 kill_timeout 1", "stop_timeout 3"] {
+            let old = resource("/old", inside);
+            assert_eq!(Limits::of(&Started::by(&old).settings(&today)), Limits::of(&old));
+        }
+        assert_eq!(*Started::by(&resource("/new", "stop_timeout 3")).settings(&today), today, "that is its own now");
+        let quick = Started::by(&resource("/old", "stop_timeout 100ms"));
+        assert_eq!(quick.settings(&today).last_budget(), today.last_budget());
+    }
+
+    #[test]
+    fn where_no_limits_were_written_down_only_parts_are_killed() {
+        let today = resource("/new", "kill_timeout 200ms");
+        let kill = |lines| Started::from_lines(lines).unwrap().settings(&today).kill_timeout;
+        assert_eq!([kill("exec /old"), kill("address 192.0.2.9/24")], [None, Some(ms(200))]);
+    }
+}
