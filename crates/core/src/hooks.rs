@@ -311,6 +311,11 @@ impl HookQueue {
         self.limits = limits;
     }
 
+    /// The limits of the calls that begin now.
+    pub(crate) const fn limits(&self) -> Limits {
+        self.limits
+    }
+
     /// Nothing runs and nothing waits.
     pub fn is_idle(&self) -> bool {
         self.running.is_none() && self.waiting.is_empty()

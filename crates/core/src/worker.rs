@@ -293,6 +293,11 @@ impl Worker {
         self.members.as_deref().and_then(Members::epoch)
     }
 
+    /// After how long a call that begins now is ended, for the script. The voters may have promised less than the file says by now.
+    pub fn limit_of(&self, hook: Hook) -> Duration {
+        self.base.guardian.hooks().limits().of_hook(hook)
+    }
+
     /// Whether it is known that the resource does not run here.
     pub fn has_stopped(&self) -> bool {
         self.base.state == State::Stopped

@@ -333,7 +333,7 @@ impl Hands {
                     if call.hook == Hook::Start || call.hook.ends() {
                         self.watcher.end();
                     }
-                    self.scripts.run(resource, &call, worker.epoch());
+                    self.scripts.run(worker, &call);
                 }
                 Action::Watch { runs } => {
                     let enough_for = self.watcher.begin(resource, runs);

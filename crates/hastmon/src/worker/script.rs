@@ -10,9 +10,10 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use hastmon_core::config::Resource;
-use hastmon_core::hooks::{Call, Exit, Hook, Limits, Outcome};
+use hastmon_core::hooks::{Call, Exit, Hook, Outcome};
 use hastmon_core::types::Role;
 use hastmon_core::worker::Input;
+use hastmon_core::worker::Worker;
 use rustix::process::{Pid, Signal};
 use tokio::process::{Child, Command};
 use tokio::sync::oneshot;
@@ -119,13 +120,13 @@ impl Scripts {
 
     /// Starts the script; its end becomes news.
     #[inline(never)]
-    pub(super) fn run(&self, resource: &Resource, call: &Call, epoch: Option<u64>) {
-        let id = call.id;
+    pub(super) fn run(&self, worker: &Worker, call: &Call) {
+        let (id, resource) = (call.id, worker.resource());
         let mark = self.notebook.as_ref().map(|notebook| notebook.begin(id, call.hook));
         let start = mark.clone().filter(|_| call.hook == Hook::Start);
         self.running.borrow_mut().insert(id, Group { start: start.clone(), ..Group::default() });
         let permitted = if call.hook == Hook::Start { self.remains.permit_start() } else { Ok(()) };
-        let (begun, output) = match permitted.and_then(|()| self.command(resource, call, epoch, mark.as_deref())) {
+        let (begun, output) = match permitted.and_then(|()| self.command(worker, call, mark.as_deref())) {
             Ok((command, reader)) => {
                 let output = reader.map(|reader| {
                     let output = Rc::new(Output::new(reader, &resource.name, call.hook).of(&resource.exec));
@@ -243,20 +244,14 @@ impl Scripts {
         });
     }
 
-    fn command(
-        &self,
-        resource: &Resource,
-        call: &Call,
-        epoch: Option<u64>,
-        mark: Option<&str>,
-    ) -> io::Result<(Command, Option<OwnedFd>)> {
+    fn command(&self, worker: &Worker, call: &Call, mark: Option<&str>) -> io::Result<(Command, Option<OwnedFd>)> {
+        let (resource, limit) = (worker.resource(), worker.limit_of(call.hook));
         let (output, writer) = self.output(resource)?;
-        let limit = Limits::of(resource).of_hook(call.hook);
         let mut command =
             prepare((&resource.exec, &resource.name), &self.node, self.role, (call.hook.name(), limit), &call.reason)?;
         command
             .args(call.hook.arguments(&resource.name))
-            .envs(epoch.map(|epoch| ("HASTMON_EPOCH", epoch.to_string())))
+            .envs(worker.epoch().map(|epoch| ("HASTMON_EPOCH", epoch.to_string())))
             .env(MARK, mark.unwrap_or_default())
             // A worker's own is nothing to read, either, and need not be opened for each call.
             .stdin(Stdio::inherit())

@@ -299,6 +299,18 @@ fn what_is_left_of_a_resource_that_the_file_has_no_more_is_killed_if_its_own_fil
 }
 
 #[test]
+fn a_stop_is_told_the_time_that_the_voters_have_promised_and_not_that_of_a_later_file() {
+    let lab = running();
+    let told = lab.dir().join("told");
+    lab.before("a", "stop", &format!("echo $HASTMON_TIMEOUT >>{}", told.display()));
+    ["b", "w"].into_iter().for_each(|node| lab.power_off(node));
+    lab.write_config(&format!("lease 9 stop_timeout 9\n{}", lab.standard_config()));
+    assert_eq!(lab.ctl("a", &["reload"]).code, 0);
+    lab.wait_call("a", "down res", 1);
+    assert_eq!(std::fs::read_to_string(told).unwrap().lines().next(), Some("1"));
+}
+
+#[test]
 fn a_standby_has_its_role_after_a_restart_and_that_of_the_file_after_a_stop() {
     let lab = running();
     assert_eq!(lab.ctl("b", &["leave"]).code, 0);
