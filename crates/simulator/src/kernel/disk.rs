@@ -36,7 +36,9 @@ impl Kernel {
         let takes = self.rng.between(TAKES) + self.rng.between((Duration::ZERO, slow));
         let now = self.now;
         let disk = &mut self.host_mut(host).disk;
-        disk.busy_until = now.max(disk.busy_until) + takes;
+        // What a daemon that is gone had yet to write keeps the disk busy no longer.
+        let free = if disk.writes.is_empty() { now } else { now.max(disk.busy_until) };
+        disk.busy_until = free + takes;
         disk.writes.push_back((pid, id, what));
         let at = disk.busy_until;
         self.agenda.add(at, What::Disk { host, pid, id });
