@@ -2,6 +2,7 @@
 
 use hastmon_core::lease::Voters;
 use hastmon_core::lease::record::Record;
+use hastmon_core::timing::terms;
 
 use super::World;
 use crate::kernel::faults::{Fault, Whom};
@@ -41,10 +42,19 @@ impl World {
             // The record says, too, who voted last: nodes that have lost it and get an old list of nodes could be a majority of that.
             Fault::LoseRecords(host) => {
                 let Host { disk, config, .. } = self.kernel.host(*host);
-                let is_needed = |record: &Record| record.kept || record.voters != Voters::of(&config.resources[0]);
+                let is_needed = |record: &Record| {
+                    record.kept
+                        || record.voters != Voters::of(&config.resources[0])
+                        || self.are_times_forgotten(host.0, record)
+                };
                 return disk.record.as_ref().is_some_and(is_needed)
                     || !self.others_have_voted(*host)
                     || self.have_voters_changed();
+            }
+            // Times that are shortened then come to the same.
+            Fault::Retime(_) => {
+                return self.faults.contains_key("lost records")
+                    && self.kernel.hosts.iter().any(|host| host.disk.record.is_none());
             }
             Fault::DiskDamaged(host) => return self.is_far_ahead(*host),
             Fault::Voters(..) | Fault::TryVoters(..) => {
@@ -70,6 +80,14 @@ impl World {
         let file = Voters::of(&self.kernel.host(host).config.resources[0]);
         let mut records = self.kernel.hosts.iter().filter_map(|host| host.disk.record.as_ref());
         records.any(|record| record.voters.difference(&file).len() > 1)
+    }
+
+    /// A voter without its record waits by its own file or by the candidate's. Both have shorter times than it has promised, though the manual has them
+    /// shortened on the primary first.
+    fn are_times_forgotten(&self, voter: usize, record: &Record) -> bool {
+        let is_shorter = |host: &Host| terms(&host.config.resources[0]).hold() < record.hold;
+        let mut others = self.kernel.hosts.iter().enumerate().filter(|(at, _)| *at != voter);
+        is_shorter(&self.kernel.hosts[voter]) && others.any(|(_, host)| is_shorter(host))
     }
 
     fn have_voters_changed(&self) -> bool {
