@@ -200,6 +200,8 @@ impl Daemons {
         let Some(id) = input.one_of(&all) else { return };
         let said = match input.byte() % 14 {
             0..=2 => {
+                let (theirs, mut counts) = (voters(input).digest(), hastmon_core::lease::counts::Counts::default());
+                counts.note("b", Some(theirs));
                 let lease = LeaseReport {
                     epoch: input.flag().then(|| number(input)),
                     until: input.flag().then(|| self.now + span(input)),
@@ -209,7 +211,8 @@ impl Daemons {
                     voters: input.byte().into(),
                     turn_awaited: input.flag(),
                     waits: input.flag().then(|| input.text()),
-                    in_force: vec![("b".to_string(), voters(input).digest())],
+                    in_force: vec![("b".to_string(), theirs)],
+                    counts,
                     ..LeaseReport::default()
                 };
                 let lateness = input.flag().then(|| span(input));

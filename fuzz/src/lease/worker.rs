@@ -34,7 +34,7 @@ pub(crate) fn worker(data: &[u8]) {
         has_held: how & 16 == 16,
         voters_before: None,
         unasked: (how & 8 == 8).then(|| hastmon_core::lease::Unasked::Off("b".to_string())),
-        in_force: std::collections::BTreeMap::new(),
+        counts: hastmon_core::lease::counts::Counts::default(),
         highest: 0,
     };
     let assignment = Assignment {

@@ -39,7 +39,8 @@
 //! majority of those before, and of two nodes one may hold it alone while the other is off, which is free when it comes back. A
 //! configuration that was changed while the node was down is taken step by step in the same way; a single step also while a lease is held.
 //!
-//! **Two nodes.** One is turned off, and its vote counted as given, only by a daemon that has heard it say that it has the same two in force.
+//! **Two nodes.** One is turned off, and its vote counted as given, only by a daemon that has heard it say that it has the same two in force, and no
+//! others before it, since the file here last had other nodes ([`counts`]).
 //!
 //! **From two nodes to three.** Of two either may go on alone, by a fence script or because the other has said that it ends, so the one that has a third in its file and that third are no majority
 //! that meets it. A node takes that step only when the other one has said that it has the new voters, too; and a node that says so stands in for
@@ -47,6 +48,7 @@
 
 pub mod change;
 pub mod claim;
+pub mod counts;
 pub mod record;
 pub mod rules;
 pub mod voter;

@@ -40,7 +40,9 @@ impl Supervisor {
     /// does not count as given when it is off, and to turn it off would gain nothing.
     pub(super) fn unsure_partner(&self) -> Option<&str> {
         let voters = self.voters_in_force().filter(|voters| is_pair(voters.len()))?;
-        voters.iter().find(|node| *node != self.peers.me() && self.next.in_force.get(*node) != Some(&voters.digest()))
+        voters
+            .iter()
+            .find(|node| *node != self.peers.me() && self.next.counts.agrees(node, voters.digest()) != Some(true))
     }
 
     /// Why the other one of two nodes would not be turned off for its silence.

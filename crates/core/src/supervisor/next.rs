@@ -1,10 +1,10 @@
 //! What the next worker is told of the lease: what was won or ordered for it, and what the workers before it have heard. Decides nothing.
 
-use alloc::collections::BTreeMap;
 use alloc::string::String;
 
 use crate::config::Resource;
 use crate::fence::is_pair;
+use crate::lease::counts::Counts;
 use crate::lease::{Ask, Grant, Voters};
 use crate::worker::report::LeaseReport;
 
@@ -22,22 +22,21 @@ pub(super) struct Next {
     pub(super) voters: Option<Voters>,
     /// The highest epoch that the workers have heard of.
     pub(super) highest: u64,
-    /// The digests of the voters that the other nodes had in force when they were heard last.
-    pub(super) in_force: BTreeMap<String, u64>,
+    /// Which voters the other nodes count.
+    pub(super) counts: Counts,
 }
 
 impl Next {
-    /// Of two nodes a lease that both carry tells what its holder has in force, some heartbeats before the worker asks.
-    pub(super) fn on_ask(&mut self, settings: &Resource, ask: &Ask) {
+    /// Another node asks for the vote of this one. `told`: the voters of its file.
+    pub(super) fn on_ask(&mut self, settings: &Resource, ask: &Ask, told: u64) {
         if is_pair(settings.nodes.len()) && ask.carried == Some(true) {
-            self.in_force.insert(ask.node.clone(), ask.voters);
+            self.counts.on_renewal(&ask.node, ask.voters, told);
         }
     }
 
     pub(super) fn on_report(&mut self, settings: &Resource, lease: &LeaseReport) {
         self.highest = self.highest.max(lease.highest);
         self.stood_for.clone_from(&lease.stands_for);
-        self.in_force.extend(lease.in_force.iter().filter(|(_, voters)| *voters != 0).cloned());
-        self.in_force.retain(|node, _| settings.nodes.contains(node));
+        self.counts.update(&lease.counts, &settings.nodes);
     }
 }

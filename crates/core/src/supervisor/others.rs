@@ -138,8 +138,8 @@ impl Supervisor {
         if let Said::Beat { pause: Some(pause), .. } = &said {
             self.on_pause_heard(cx, pause.clone());
         }
-        if let Said::Beat { ask: Some(ask), .. } = &said {
-            self.next.on_ask(&self.settings, ask);
+        if let Said::Beat { ask: Some(ask), voters, .. } = &said {
+            self.next.on_ask(&self.settings, ask, *voters);
         }
         let here = self.here();
         let news = self.peers.on_said(cx, conn, &self.settings, said, here);

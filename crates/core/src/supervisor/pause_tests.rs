@@ -425,8 +425,8 @@ fn the_next_worker_knows_who_is_off_and_which_nodes_counted_there() {
         let b = bench.peer("b", Role::Primary, 100, State::Run);
         bench.beat(b, 2, State::Run, Some(DaemonBench::ask_of("b", crate::lease::Kind::Vote, 1)));
         let theirs = Voters::new(nodes.iter().copied().map(String::from)).digest();
-        let in_force = Vec::from([("b".to_string(), theirs)]);
-        bench.reports(State::Stopped, Some(LeaseReport { in_force, in_reach: 2, voters: 2, ..LeaseReport::default() }));
+        let counts = crate::testing::lease::counts_of_b(Some(theirs));
+        bench.reports(State::Stopped, Some(LeaseReport { counts, in_reach: 2, voters: 2, ..LeaseReport::default() }));
         bench.said(b, &crate::wire::peer::Said::Fenced { node: "b".to_string(), epoch: 1 });
         bench.give(Input::Gone { conn: b, why: None });
         bench.take();
@@ -434,8 +434,8 @@ fn the_next_worker_knows_who_is_off_and_which_nodes_counted_there() {
         bench.wait(s(2));
         let part = bench.started().pop().unwrap().1.lease.unwrap();
         assert_eq!(
-            (part.unasked.as_ref().map(crate::lease::Unasked::node), part.in_force),
-            (Some("b"), [("b".to_string(), theirs)].into())
+            (part.unasked.as_ref().map(crate::lease::Unasked::node), part.counts.agrees("b", theirs)),
+            (Some("b"), Some(true))
         );
     }
 }

@@ -130,7 +130,7 @@ impl Supervisor {
             pause: self.peers.pause().told(cx.now),
             must_stop: self.ends.must_stop,
             unasked: off.or_else(|| stood_for.map(|node| Unasked::Keeps(node.to_string()))),
-            in_force: self.next.in_force.clone(),
+            counts: self.next.counts.clone(),
             highest: self.next.highest,
         });
         let replaces =

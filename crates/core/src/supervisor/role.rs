@@ -8,7 +8,7 @@ use super::{Process, Supervisor};
 use crate::config::Resource;
 use crate::daemon::action::Action;
 use crate::event::{Event, RoleReason};
-use crate::fence::is_pair;
+use crate::fence::{is_pair, outgrows_pair};
 use crate::lease::voter::Voter;
 use crate::lease::{FOR_EVER, Voters};
 use crate::pause::{Flag, PauseRecord, TOO_LONG};
@@ -163,6 +163,9 @@ impl Supervisor {
 
     /// New settings; only a new script restarts what runs.
     pub(crate) fn reconfigure(&mut self, cx: &mut Context<'_>, settings: Resource) {
+        if outgrows_pair(self.settings.nodes.len(), settings.nodes.len()) {
+            self.next.counts.tell(Voters::of(&settings).digest());
+        }
         if core::mem::take(&mut self.leaving) {
             // It had left the configuration, and its worker has not ended yet.
             self.peers.set_leaving(false);

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::fitness::Unfit;
+use crate::lease::counts::Counts;
 use crate::lease::record::Record;
 use crate::lease::{Ask, Grant, Kind, Refusal, Terms, Verdict, Voters};
 use crate::pause::Pause;
@@ -38,7 +39,14 @@ pub(crate) fn alone() -> LeaseReport {
 /// The same while the other one answers, and counts the same two.
 pub(crate) fn with_partner() -> LeaseReport {
     let both = crate::lease::Voters::new(["a", "b"].map(String::from)).digest();
-    LeaseReport { in_reach: 2, in_force: Vec::from([("b".into(), both)]), ..alone() }
+    LeaseReport { in_reach: 2, in_force: Vec::from([("b".into(), both)]), counts: counts_of_b(Some(both)), ..alone() }
+}
+
+/// What is known of `b` that counts these voters; `None`: it was never heard.
+pub(crate) fn counts_of_b(voters: Option<u64>) -> Counts {
+    let mut counts = Counts::default();
+    voters.into_iter().for_each(|voters| counts.note("b", Some(voters)));
+    counts
 }
 
 /// Another node, as the worker meets it.
@@ -58,6 +66,8 @@ pub(crate) struct Peer {
     pub(crate) refuses: Option<Refusal>,
     pub(crate) epoch: u64,
     pub(crate) voters: u64,
+    /// It does not say which voters it has in force.
+    pub(crate) is_unsettled: bool,
     /// It keeps its vote for this node.
     pub(crate) keeps: bool,
     /// It says that it waits for its turn to start the resource.
@@ -126,7 +136,7 @@ impl Cluster {
             has_held: false,
             voters_before: None,
             unasked: None,
-            in_force: [].into(),
+            counts: Counts::default(),
             highest: 0,
         }
     }
@@ -149,6 +159,7 @@ impl Cluster {
             refuses: None,
             epoch: 0,
             voters,
+            is_unsettled: false,
             keeps: false,
             waits_for_turn: false,
             is_forced: false,
@@ -324,7 +335,7 @@ impl Peer {
             bound_for: bound.map_or(Duration::ZERO, |(_, left)| left),
             epoch: self.epoch,
             voters: self.voters,
-            in_force: self.voters,
+            in_force: if self.is_unsettled { 0 } else { self.voters },
             no_fetch: None,
             bound_kept: matches!(self.refuses, Some(Refusal::Kept { .. })) || self.keeps,
             bound_holds: false,

@@ -1,13 +1,13 @@
 //! What the main daemon tells a worker when it begins.
 
 use alloc::boxed::Box;
-use alloc::collections::BTreeMap;
 use alloc::string::String;
 
 use serde::{Deserialize, Serialize};
 
 use super::order::Order;
 use crate::config::{Address, Resource};
+use crate::lease::counts::Counts;
 use crate::lease::{Grant, Unasked, Voters};
 use crate::names::Names;
 use crate::pause::Pause;
@@ -112,8 +112,8 @@ pub struct LeasePart {
     pub must_stop: bool,
     /// Of two nodes the other one, where its vote need not be asked for.
     pub unasked: Option<Unasked>,
-    /// The digests of the voters that the other nodes had in force when they were heard last.
-    pub in_force: BTreeMap<String, u64>,
+    /// Which voters the other nodes count.
+    pub counts: Counts,
     /// The highest epoch that the workers before have heard of: a node that is cut off now may have held it.
     pub highest: u64,
 }

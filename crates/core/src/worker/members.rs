@@ -13,6 +13,7 @@ use crate::config::{Address, Resource};
 use crate::fence::{is_pair, outgrows_pair};
 use crate::hooks::Hook;
 use crate::lease::claim::Claim;
+use crate::lease::counts::Counts;
 use crate::lease::rules::{Rule, is_off};
 use crate::lease::{Ask, GivenBack, Grant, Refusal, Release, Unasked, Voters};
 use crate::rest::REST_BEATS;
@@ -101,8 +102,7 @@ pub(crate) struct Members {
     left: Option<String>,
     /// Of two nodes that turn each other off the other one, which keeps its vote for the lease that is held here.
     kept_by: Option<String>,
-    /// The digests of the voters that the others had in force when they were heard last.
-    in_force: BTreeMap<String, u64>,
+    counts: Counts,
     /// This worker is about to leave what runs: its votes shall be kept without end, however long the pause lasts.
     leaves: bool,
 }
@@ -178,9 +178,10 @@ impl Members {
             new_voters,
             left: None,
             kept_by: None,
-            in_force: part.in_force.clone(),
+            counts: part.counts.clone(),
             leaves: false,
         };
+        members.counts.tell(members.configured().0);
         part.unasked.iter().for_each(|other| members.stand_in_for(other.clone()));
         if role == Role::Primary {
             members.stand(now, base, Instant::from_nanos(u64::MAX));
@@ -474,6 +475,7 @@ impl Members {
             }
         }
         self.new_voters = Some(Voters::of(&base.resource));
+        self.counts.tell(self.configured().0);
         if self.tells_of_a_third() {
             (self.left, self.kept_by) = (None, None);
             self.claim.stand_in_for_nobody();
@@ -520,7 +522,7 @@ impl Members {
 
     /// The vote of the other node counts as given, unless it has had other voters in force: with a third one it could win when it is back.
     fn stand_in_for(&mut self, other: Unasked) {
-        let is_same = self.in_force.get(other.node()).is_none_or(|theirs| *theirs == self.claim.voters().digest());
+        let is_same = self.counts.agrees(other.node(), self.claim.voters().digest()) != Some(false);
         if is_same && !self.tells_of_a_third() {
             self.claim.stand_in_for(other.node().to_string());
             match other {

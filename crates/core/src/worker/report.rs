@@ -9,6 +9,7 @@ use crate::event::GiveUp;
 use crate::failures::Failure;
 use crate::fence::Testimony;
 use crate::fitness::Unfit;
+use crate::lease::counts::Counts;
 use crate::started::Started;
 use crate::time::{Duration, Instant};
 use crate::types::{Role, State};
@@ -69,6 +70,8 @@ pub struct LeaseReport {
     pub highest: u64,
     /// The nodes in reach, each with the digest of the voters that it has in force.
     pub in_force: Vec<(String, u64)>,
+    /// Which voters they count, also those that are not in reach any more.
+    pub counts: Counts,
     /// Until when what runs here may go on, by a lease that is held here or was.
     pub runs_until: Option<Instant>,
     /// Nodes that keep their votes for this one.

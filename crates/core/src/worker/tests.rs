@@ -426,7 +426,7 @@ fn who_is_to_run_the_resource_or_must_stop_it_waits_behind_nobody_that_stands_by
             has_held: false,
             voters_before: None,
             unasked: None,
-            in_force: [].into(),
+            counts: crate::lease::counts::Counts::default(),
             highest: 0,
         };
         Assignment { lease: Some(part), ..assignment(role, ALONE) }.is_urgent()

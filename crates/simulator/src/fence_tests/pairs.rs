@@ -348,6 +348,29 @@ fn a_witness_that_only_one_of_two_hosts_has_dropped_makes_no_second_majority() {
     }
 }
 
+/// The other one has heard of the witness from both files, and counts it as soon as its vote is free.
+#[test]
+fn one_of_two_hosts_that_has_had_a_witness_in_its_file_does_not_go_on_alone_while_the_other_may_count_it() {
+    for (seed, is_heard_again) in (0..LONG_SEEDS).flat_map(|seed| [(seed, false), (seed, true)]) {
+        let (mut world, [for_a, for_b]) = pair_and_a_stranger(seed);
+        let as_before = Fault::Voters(B, 2, Box::new(world.kernel.host(B).config.clone()));
+        set_fence(&mut world, A, Behaviour::Fails(1), BEAT);
+        world.apply(for_b);
+        world.run_for(BEAT * 4);
+        world.apply(for_a);
+        world.run_for(BEAT / 100);
+        if !is_heard_again {
+            cut(&mut world, A, B);
+        }
+        world.apply(as_before);
+        world.run_for(BEAT * 4);
+        cut(&mut world, A, B);
+        world.run_for(BEAT * 100);
+        assert_eq!(world.kernel.exclusion.overlaps, [], "seed {seed}, {is_heard_again}");
+        assert!(!fenced(&world).contains(&(B, A)), "seed {seed}, {is_heard_again}");
+    }
+}
+
 /// The file of one of two hosts, in which the other one is missing.
 fn alone_in_file(host: HostId) -> Fault {
     let mut cluster = Cluster::new(&THREE[..2]).with_lease();

@@ -119,9 +119,13 @@ fn the_other_one_of_two_hosts_is_turned_off_only_when_it_is_known_to_count_the_s
         let b = bench.peer("b", Role::Primary, 100, State::Run);
         let voters = with_partner().in_force[0].1;
         let ask = Ask { voters, carried: Some(carried), ..DaemonBench::ask_of("b", Kind::Renew, 3) };
-        bench.beat(b, 2, State::Run, Some(ask));
-        let in_force = Vec::from([("b".to_string(), theirs.unwrap_or(0))]);
-        bench.reports(State::Stopped, Some(LeaseReport { in_force, ..with_partner() }));
+        let (state, ask) = (State::Run, Some(ask));
+        bench.said(
+            b,
+            &crate::wire::peer::Said::Beat { seq: 2, state, voters, ask, shared: None, pause: None, votes_kept: 0 },
+        );
+        let counts = crate::testing::lease::counts_of_b(theirs);
+        bench.reports(State::Stopped, Some(LeaseReport { counts, ..with_partner() }));
         let says = standby(bench.now, &bench.daemon.resources()[0]).unwrap().in_words();
         assert_eq!(says.starts_with("would take over"), is_fenced, "{says}");
         bench.give(Input::Gone { conn: b, why: None });

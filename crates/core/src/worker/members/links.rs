@@ -140,6 +140,7 @@ impl Members {
         }
         let is_in_vain = is_forced_in_vain(base, &self.claim, &heard);
         self.mind_other_holder(now, base, link, &heard);
+        let (configured, _) = self.configured();
         let Some(member) = self.list.iter_mut().find(|member| member.is(link)) else { return };
         if self.role == Role::Primary && heard.role == Role::Secondary && !member.script_knows {
             member.script_knows = true;
@@ -157,10 +158,9 @@ impl Members {
         let is_rival =
             is_kept && heard.bound == member.node && heard.role == Role::Primary && heard.state == State::Stopped;
         (member.heard_at, member.may_leave) = (now, false);
-        // 0: a holder has renewed its vote there without a majority, and nothing new is known of them.
-        if let Some(node) = member.node.clone().filter(|_| heard.in_force != 0) {
-            self.in_force.insert(node, heard.in_force);
-        }
+        let told =
+            member.knows_voters.filter(|known| known.0 == configured && heard.seq >= known.1).map(|_| configured);
+        member.node.iter().for_each(|node| self.counts.on_answer(node, told, &heard));
         let (node, highest, was_silent) = (member.node.clone(), heard.epoch, member.heard.replace(heard).is_none());
         if kept_for_us {
             self.give_back_kept(base, link, highest);

@@ -41,6 +41,8 @@ pub(super) struct Member {
     pub(super) is_friend: bool,
     /// It has been told what the file says for all nodes alike.
     pub(super) knows_file: bool,
+    /// The voters that it has been told of last over this connection, and in which beat first.
+    pub(super) knows_voters: Option<(u64, u64)>,
     /// How it calls the connection.
     pub(super) session: Option<u64>,
     /// The connection was made by settings that are not in force any more. It is in use until the next one is up.
@@ -75,6 +77,7 @@ impl Member {
             script_knows: false,
             is_friend,
             knows_file: false,
+            knows_voters: None,
             session: None,
             is_outdated: false,
             next: None,
@@ -112,6 +115,8 @@ impl Member {
         if let Link::Up { id, seq, waits_since } = &mut self.link {
             *seq += 1;
             waits_since.get_or_insert(now);
+            self.knows_voters =
+                self.knows_voters.filter(|(told, _)| *told == voters && *seq > 1).or(Some((voters, *seq)));
             let shared = (!core::mem::replace(&mut self.knows_file, true)).then(|| base.resource.shared.clone());
             let (state, pause) = (base.state, base.flag.message(now));
             let said = Said::Beat { seq: *seq, state, voters, ask, shared, pause, votes_kept };

@@ -43,6 +43,7 @@ impl Members {
             stands_for: self.claim.off().map(ToString::to_string),
             highest: self.claim.highest(),
             in_force: self.in_force(),
+            counts: self.counts.clone(),
             runs_until: self.lease_ends().filter(|_| !is_forced),
             kept: count(self.claim.kept()),
             pause: base.flag.pause().version,

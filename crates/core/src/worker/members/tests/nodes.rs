@@ -49,8 +49,10 @@ fn nobody_has_the_vote_of_one_that_could_win_with_a_third_node_when_it_is_back()
         let b = cluster.peer("b");
         (b.refuses, b.is_up) = (bound("c", s(600)), true);
         cluster.wait(s(5));
+        let both = cluster.peer("b").voters;
         for voters in said {
-            cluster.peer("b").voters = *voters;
+            let b = cluster.peer("b");
+            (b.voters, b.is_unsettled) = if *voters == 0 { (both, true) } else { (*voters, false) };
             cluster.wait(s(5));
         }
         cluster.peer("b").is_mute = true;
@@ -67,7 +69,7 @@ fn a_worker_that_begins_late_has_no_such_vote_either() {
     for (theirs, counts) in [(&["a", "b"][..], true), (&["a", "b", "c"], false)] {
         let resource = lease_config(&["b"], "", "fence /off fence_timeout 20").resources.remove(0);
         let digest = Voters::new(theirs.iter().map(ToString::to_string)).digest();
-        let part = LeasePart { in_force: [("b".to_string(), digest)].into(), ..Cluster::part(None) };
+        let part = LeasePart { counts: crate::testing::lease::counts_of_b(Some(digest)), ..Cluster::part(None) };
         let mut late = Assignment { lease: Some(part), ..crate::testing::assignment(Role::Primary, "") };
         late.hear(Order::Fenced { node: "b".to_string(), epoch: 0 });
         let mut cluster = Cluster::with_part(Role::Primary, resource, &[], late.lease.unwrap(), Script::GOOD);
