@@ -24,6 +24,8 @@ pub struct Unfit {
     pub vote: Option<String>,
     /// Why it would not take over.
     pub takeover: Option<String>,
+    /// All that it lacks for that is the vote of the primary: it does take over what a primary gives up.
+    pub needs_primary: bool,
     /// Why it cannot tell whether the resource runs there.
     pub script: Option<String>,
     /// Why a part of the resource cannot work there: an operator cannot have it there, either.
@@ -36,7 +38,12 @@ impl Unfit {
     /// What another node has said, in the order of the fields.
     pub fn told(words: [Option<&str>; 5]) -> Self {
         let [vote, takeover, script, parts, trouble] = words.map(|words| words.map(clean));
-        Self { vote, takeover, script, parts, trouble }
+        Self { vote, takeover, needs_primary: false, script, parts, trouble }
+    }
+
+    /// It would take over what a primary gives up.
+    pub(crate) const fn would_follow(&self) -> bool {
+        (self.takeover.is_none() || self.needs_primary) && self.parts.is_none()
     }
 
     /// Its daemon ends.
@@ -54,7 +61,7 @@ impl Unfit {
         self.takeover.as_deref().is_some_and(|why| why.starts_with(BROKEN_SCRIPT))
     }
 
-    /// Its fields.
+    /// Its words.
     pub const fn as_array(&self) -> [&Option<String>; 5] {
         [&self.vote, &self.takeover, &self.script, &self.parts, &self.trouble]
     }

@@ -7,6 +7,7 @@ use hastmon_core::types::Role;
 use crate::cluster::{Cluster, Node};
 use crate::kernel::faults::Fault;
 use crate::kernel::ids::HostId;
+use crate::kernel::scripts::Behaviour;
 use crate::trace::Detail;
 use crate::world::World;
 
@@ -46,6 +47,24 @@ fn uptime(world: &mut World, span: Duration) -> f64 {
         up += u32::from(!world.kernel.exclusion.running().is_empty());
     }
     f64::from(up) / f64::from(total)
+}
+
+/// The standby could not take over from a primary that is lost, but this one votes.
+#[test]
+fn what_does_not_start_is_left_to_a_standby_that_needs_the_vote_of_the_primary() {
+    let roles = [Role::Primary, Role::Secondary, Role::Watchdog];
+    for (seed, (hosts, is_manual)) in (0..).zip([(2, false), (3, false), (2, true)]) {
+        let more = is_manual.then_some(" auto_takeover off\n");
+        let mut world = Cluster { fence: more, ..cluster(&roles[..hosts]) }.build(seed, Detail::Story);
+        world.until(BEAT * 9, "it runs on a", |world| world.runs_on(A));
+        (hosts == 3).then(|| world.apply(Fault::PowerLoss(C)));
+        world.run_for(BEAT * 20);
+        world.kernel.host_mut(A).mood.start = Behaviour::Fails(1);
+        world.apply(Fault::ResourceDies(A));
+        world.run_for(BEAT * 20);
+        assert_eq!((world.runs_on(B), world.role(A) == Some(Role::Primary)), (!is_manual, is_manual), "seed {seed}");
+        never_twice(&world);
+    }
 }
 
 #[test]

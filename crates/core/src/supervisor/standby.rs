@@ -70,13 +70,24 @@ pub(crate) fn unfit(now: Instant, supervisor: &Supervisor) -> Unfit {
     let script = supervisor.report().into_iter().flat_map(|report| &report.failures);
     let not_stopped = supervisor.may_still_run().then_some(NOT_STOPPED);
     let troubles: Vec<&str> = not_stopped.into_iter().chain(supervisor.troubles_of_parts(now)).collect();
+    let takeover = standby(now, supervisor).and_then(Standby::told);
     Unfit {
         vote: supervisor.peers().why_no_vote(now, true),
-        takeover: standby(now, supervisor).and_then(Standby::told),
+        needs_primary: takeover.as_ref().is_some_and(|why| needs_primary(now, supervisor, why)),
+        takeover,
         script: script.filter(|failure| failure.is_of_status()).map(ToString::to_string).next(),
         parts: supervisor.why_faulty().map(ToString::to_string),
         trouble: (!troubles.is_empty()).then(|| troubles.join("; ")),
     }
+}
+
+/// Whether the reason why it takes nothing over from a primary that is lost is none where that gives the resource up, and its vote with it. So it is of
+/// two hosts without a fence script, and of three while one is away.
+fn needs_primary(now: Instant, supervisor: &Supervisor, why: &str) -> bool {
+    supervisor.lease_report().is_some_and(|lease| {
+        let lacks_votes = too_few_votes(now, supervisor, lease).is_some_and(|lacks| lacks == why);
+        lacks_votes && supervisor.takes_over() && why_no_majority(now, supervisor, lease, None).is_none()
+    })
 }
 
 /// What this node would do; nothing where it is no secondary.

@@ -340,6 +340,7 @@ impl Heard {
             .with_flag("bound_holds", self.bound_holds)
             .with_flag("waits_for_turn", self.waits_for_turn)
             .with_flag("forced", self.is_forced)
+            .with_flag("needs_primary", self.unfit.needs_primary)
             .with_some(self.session, |list, session| list.with_u64("session", session))
             .with_some(self.misses.as_deref(), with_missed);
         let unfit = UNFIT.into_iter().zip(self.unfit.as_array());
@@ -374,7 +375,7 @@ impl Heard {
             pause: pause(list)?,
             misses: missed(list),
             session: list.u64("session"),
-            unfit: Unfit::told(UNFIT.map(|name| list.str(name))),
+            unfit: Unfit { needs_primary: list.flag("needs_primary"), ..Unfit::told(UNFIT.map(|name| list.str(name))) },
         })
     }
 

@@ -164,10 +164,10 @@ impl Members {
 
     /// Whether a node in reach would take the resource over if it were given up here.
     pub(crate) fn has_standby(&self) -> bool {
-        self.list.iter().filter_map(|member| member.heard.as_ref()).any(|heard| {
-            let is_fit = heard.unfit.takeover.is_none() && heard.unfit.parts.is_none();
-            is_fit && (heard.role, heard.state) == (Role::Secondary, State::Stopped)
-        })
+        self.list
+            .iter()
+            .filter_map(|member| member.heard.as_ref())
+            .any(|heard| heard.unfit.would_follow() && (heard.role, heard.state) == (Role::Secondary, State::Stopped))
     }
 
     /// The secondary to hand the resource over to when the operator names none: the best of those that are ready, if any is.
