@@ -53,8 +53,9 @@ fn uptime(world: &mut World, span: Duration) -> f64 {
 #[test]
 fn what_does_not_start_is_left_to_a_standby_that_needs_the_vote_of_the_primary() {
     let roles = [Role::Primary, Role::Secondary, Role::Watchdog];
-    for (seed, (hosts, is_manual)) in (0..).zip([(2, false), (3, false), (2, true)]) {
-        let more = is_manual.then_some(" auto_takeover off\n");
+    let (manual, required) = (Some(" auto_takeover off\n"), Some(" fence /off\n fence_required on\n"));
+    for (seed, (hosts, more)) in (0..).zip([(2, None), (3, None), (3, required), (2, manual)]) {
+        let is_manual = more == manual;
         let mut world = Cluster { fence: more, ..cluster(&roles[..hosts]) }.build(seed, Detail::Story);
         world.until(BEAT * 9, "it runs on a", |world| world.runs_on(A));
         (hosts == 3).then(|| world.apply(Fault::PowerLoss(C)));

@@ -181,7 +181,9 @@ fn why_no_majority(
     // Not by way of the voters, which cost a digest: this is asked at every beat of another node.
     let (of, needed) = (settings.nodes.len(), settings.nodes.len() / 2 + 1);
     let counts = |node: &str| primary != Some(node);
-    let kept = primary.and_then(|primary| kept_as_required(settings, primary));
+    // They are free when it is fenced, and when it gives them back.
+    let holder = primary.or_else(|| Some(peers.bound(now)?.holder));
+    let kept = holder.and_then(|holder| kept_as_required(settings, holder));
     let is_lost = |why: &&String| kept.as_ref() != Some(why);
     let mut lost: Vec<String> = lease
         .unfit
