@@ -9,6 +9,7 @@ use crate::daemon::action::Action;
 use crate::event::Event;
 use crate::fence::{Decision, View, is_fenced_pair, is_pair, outgrows_pair};
 use crate::hooks::Exit;
+use crate::lease::Voters;
 use crate::time::{Duration, Instant};
 use crate::types::Role;
 use crate::worker::order::Order;
@@ -49,6 +50,12 @@ impl Supervisor {
     pub(super) fn why_not_fence_partner(&self) -> Option<String> {
         if let Some(node) = self.peers.fence.unknown() {
             return Some(alloc::format!("{node} was not heard since hastmon was started here, and may run it"));
+        }
+        let were_more = |voters: &&Voters| outgrows_pair(self.settings.nodes.len(), voters.len());
+        if let Some(before) = self.voters_in_force().filter(were_more).filter(|_| self.role == Role::Secondary) {
+            return Some(alloc::format!(
+                "the nodes of before still count here ({before}), so none is turned off as one of two"
+            ));
         }
         let node = self.unsure_partner().filter(|_| self.peers.fence.off().is_none())?;
         Some(alloc::format!("{node} has not answered yet that it counts the same two nodes, so it is not turned off"))

@@ -348,6 +348,17 @@ fn a_witness_that_only_one_of_two_hosts_has_dropped_makes_no_second_majority() {
     }
 }
 
+#[test]
+fn a_standby_that_has_dropped_the_witness_first_promises_no_takeover() {
+    let mut cluster = Cluster::new(&THREE).with_lease();
+    cluster.fence = Some(FENCE);
+    let mut world = running(0);
+    world.apply(Fault::Voters(B, 1, Box::new(cluster.config_with(B.0, |node| node < 2))));
+    world.run_for(BEAT * 3);
+    let told = format!("{:?}", world.status(B).unwrap());
+    assert!(told.contains("cannot take over: the nodes of before still count here (a b w)"), "{told}");
+}
+
 /// The other one has heard of the witness from both files, and counts it as soon as its vote is free.
 #[test]
 fn one_of_two_hosts_that_has_had_a_witness_in_its_file_does_not_go_on_alone_while_the_other_may_count_it() {
