@@ -219,6 +219,13 @@ impl View<'_> {
         self.testimony?.missed.get(node)
     }
 
+    /// How many voters are sure that they miss a node, and have not said so before this time.
+    fn sure_since(&self, node: &str, since: Instant) -> usize {
+        let answered = self.testimony.into_iter().flat_map(|told| &told.answered);
+        let is_sure = |witness: &String| self.missed(node).is_some_and(|by| by.sure.contains(witness));
+        answered.filter(|(witness, at)| *at >= since && is_sure(witness) && self.voters.contains(witness)).count()
+    }
+
     /// How many of these count. While the nodes are changed a worker hears some that do not vote here yet.
     fn count(&self, nodes: Option<&Vec<String>>) -> usize {
         nodes.into_iter().flatten().filter(|node| self.voters.contains(node)).count()
@@ -457,7 +464,9 @@ impl Fence {
         }
         let by = view.missed(node);
         let epoch = other.epoch.into_iter().chain(by.map(|by| by.epoch).filter(|epoch| *epoch > 0)).max()?;
-        (1 + view.count(by.map(|by| &by.sure)) >= view.voters.majority()).then_some(epoch)
+        // One that has said so earlier may have heard it since, and have carried its lease while this node did not.
+        let sure = view.sure_since(node, other.heard + other.limit(view.settings));
+        (1 + sure >= view.voters.majority()).then_some(epoch)
     }
 
     /// Whether what was found out before may still be so: nobody says otherwise.

@@ -80,8 +80,19 @@ impl Node {
         let nodes = witnesses[..missing].to_vec();
         let by = MissedBy { epoch: 4, sure: nodes.clone(), nodes, is_fenced: false };
         let missed = (missing > 0).then(|| ("b".to_string(), by)).into_iter().collect();
-        self.testimony = Testimony { witnesses, missed, ..Testimony::default() };
+        let answered = witnesses.iter().map(|node| (node.clone(), crate::lease::FOR_EVER)).collect();
+        self.testimony = Testimony { answered, witnesses, missed, ..Testimony::default() };
     }
+}
+
+#[test]
+fn a_witness_that_has_missed_the_holder_at_another_time_than_this_node_makes_no_majority() {
+    let mut node = Node::of(&["b", "c"]);
+    node.told(1, 0);
+    node.testimony.answered = vec![("c".to_string(), START + s(3))];
+    assert_eq!(node.wait(s(4)), []);
+    node.testimony.answered = vec![("c".to_string(), node.now)];
+    assert_eq!(node.wait(s(1)).len(), 1);
 }
 
 #[test]
