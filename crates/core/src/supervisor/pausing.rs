@@ -8,6 +8,7 @@ use super::{Context, Supervisor};
 use crate::daemon::action::Action;
 use crate::event::Event;
 use crate::fence::is_fenced_pair;
+use crate::lease::voter::Bound;
 use crate::lease::{FOR_EVER, Release};
 use crate::pause::{Flag, Pause, PauseRecord, Paused, TOO_LONG};
 use crate::time::Instant;
@@ -196,7 +197,11 @@ impl Supervisor {
             return;
         }
         let kept = self.peers.kept_for_me(cx.now, terms(&self.settings).hold());
-        if let Some(epoch) = kept.or_else(|| self.peers.outdated_own_vote(cx.now)) {
+        // Of two nodes with a fence script it binds for as long as that may take. It was not given back when `stop` has failed.
+        let is_left =
+            |bound: &Bound<'_>| bound.holder == self.peers.me() && bound.holds && is_fenced_pair(&self.settings);
+        let left = self.peers.bound(cx.now).filter(is_left).map(|bound| bound.epoch);
+        if let Some(epoch) = kept.or(left).or_else(|| self.peers.outdated_own_vote(cx.now)) {
             self.on_release_here(cx, &Release::of_all(self.peers.me(), epoch));
         }
     }

@@ -143,3 +143,14 @@ fn a_host_whose_daemon_turns_the_worker_away_is_not_turned_off_until_it_is_silen
     assert!(!is_called(&mut bench, &LeaseReport { missing, ..alone() }));
     calls_again(&mut bench);
 }
+
+#[test]
+fn a_stop_that_works_only_later_frees_the_own_vote_of_one_of_two_hosts() {
+    let mut bench = DaemonBench::bound_to_b("fence /off", s(0), false);
+    let ask = Ask { voters: with_partner().in_force[0].1, hold: s(60), ..DaemonBench::ask_of("a", Kind::Renew, 3) };
+    bench.give(Input::Worker(bench.worker(), crate::worker::ToDaemon::Ask(ask)));
+    for (state, is_bound) in [(State::Failed, true), (State::Stopped, false)] {
+        bench.reports(state, Some(with_partner()));
+        assert_eq!(bench.daemon.resources()[0].peers().bound(bench.now).is_some(), is_bound, "{state}");
+    }
+}
