@@ -36,7 +36,9 @@ pub(crate) enum Standby {
     Waits(Duration, String),
     /// It does not, because its script says so, and why.
     NotReady(String),
-    /// It cannot.
+    /// It cannot: the votes that are left without the primary make no majority.
+    LacksVotes(String),
+    /// It cannot, for another reason.
     Cannot(String),
 }
 
@@ -51,7 +53,7 @@ impl Standby {
             Self::Paused => "takes nothing over: paused".to_string(),
             Self::Waits(left, why) => format!("takes nothing over for another {} s: {why}", left.as_secs().max(1)),
             Self::NotReady(why) => format!("cannot take over: {NOT_READY}: {why}"),
-            Self::Cannot(why) => format!("cannot take over: {why}"),
+            Self::LacksVotes(why) | Self::Cannot(why) => format!("cannot take over: {why}"),
         }
     }
 
@@ -60,7 +62,7 @@ impl Standby {
         match self {
             Self::Takes(_) | Self::Fences(..) | Self::Paused => None,
             Self::NotReady(_) => Some(NOT_READY.to_string()),
-            Self::Waits(_, why) | Self::Cannot(why) => Some(why),
+            Self::Waits(_, why) | Self::LacksVotes(why) | Self::Cannot(why) => Some(why),
         }
     }
 }
@@ -70,24 +72,21 @@ pub(crate) fn unfit(now: Instant, supervisor: &Supervisor) -> Unfit {
     let script = supervisor.report().into_iter().flat_map(|report| &report.failures);
     let not_stopped = supervisor.may_still_run().then_some(NOT_STOPPED);
     let troubles: Vec<&str> = not_stopped.into_iter().chain(supervisor.troubles_of_parts(now)).collect();
-    let takeover = standby(now, supervisor).and_then(Standby::told);
+    let standby = standby(now, supervisor);
     Unfit {
         vote: supervisor.peers().why_no_vote(now, true),
-        needs_primary: takeover.as_ref().is_some_and(|why| needs_primary(now, supervisor, why)),
-        takeover,
+        needs_primary: matches!(standby, Some(Standby::LacksVotes(_))) && follows_a_release(now, supervisor),
+        takeover: standby.and_then(Standby::told),
         script: script.filter(|failure| failure.is_of_status()).map(ToString::to_string).next(),
         parts: supervisor.why_faulty().map(ToString::to_string),
         trouble: (!troubles.is_empty()).then(|| troubles.join("; ")),
     }
 }
 
-/// Whether the reason why it takes nothing over from a primary that is lost is none where that gives the resource up, and its vote with it. So it is of
-/// two hosts without a fence script, and of three while one is away.
-fn needs_primary(now: Instant, supervisor: &Supervisor, why: &str) -> bool {
-    supervisor.lease_report().is_some_and(|lease| {
-        let lacks_votes = too_few_votes(now, supervisor, lease).is_some_and(|lacks| lacks == why);
-        lacks_votes && supervisor.takes_over() && why_no_majority(now, supervisor, lease, None).is_none()
-    })
+/// Whether it has the votes when the primary gives the resource up, and its own vote with it. So it is of two hosts without a fence script, and of three
+/// while one is away.
+fn follows_a_release(now: Instant, supervisor: &Supervisor) -> bool {
+    supervisor.takes_over() && why_keep_lease(now, supervisor).is_none()
 }
 
 /// What this node would do; nothing where it is no secondary.
@@ -104,7 +103,9 @@ pub(crate) fn standby(now: Instant, supervisor: &Supervisor) -> Option<Standby> 
     if supervisor.stuck_for(now).is_some() {
         return Some(Standby::Cannot("its worker says nothing".to_string()));
     }
-    if let Some(failure) = supervisor.failures(now).find(|failure| failure.outcome.shows_broken_script(failure.hook)) {
+    // Not those for which the worker before has given up: the script may be back.
+    let mut latest = supervisor.report().into_iter().flat_map(|report| &report.failures);
+    if let Some(failure) = latest.find(|failure| failure.outcome.shows_broken_script(failure.hook)) {
         return Some(Standby::Cannot(format!("{BROKEN_SCRIPT}: {failure}")));
     }
     if let Some(why) = supervisor.why_faulty() {
@@ -114,19 +115,14 @@ pub(crate) fn standby(now: Instant, supervisor: &Supervisor) -> Option<Standby> 
         return Some(Standby::NotReady(why.clone()));
     }
     if let Some(left) = supervisor.holds_off(now) {
-        if let Some((_, RoleReason::GaveUp(why @ GiveUp::EndsOften { .. }))) = supervisor.role_since() {
-            return Some(Standby::Waits(left, format!("{why} on {}", supervisor.peers().me())));
-        }
-        let failed = supervisor.failures(now).next();
-        let failed = failed.map_or(String::new(), |failure| format!(" ({failure})"));
-        return Some(Standby::Waits(left, format!("{STARTS_HAVE_FAILED}{failed}")));
+        return Some(Standby::Waits(left, why_holds_off(now, supervisor)));
     }
     if supervisor.peers().waits_for_the_other() {
         let why = "the new nodes of its file count when the other one of two hosts has that file, too";
         return Some(Standby::Cannot(why.to_string()));
     }
     if let Some(why) = too_few_votes(now, supervisor, lease) {
-        return Some(Standby::Cannot(why));
+        return Some(Standby::LacksVotes(why));
     }
     let (fence, settings) = (&supervisor.peers().fence, supervisor.settings());
     if let Some(why) = &fence.cut_off {
@@ -149,6 +145,20 @@ pub(crate) fn standby(now: Instant, supervisor: &Supervisor) -> Option<Standby> 
     let other = settings.nodes.iter().find(|node| *node != me && is_fenced_pair(settings));
     let silent = other.and_then(|other| fence.silent_for(now, other)).filter(|silent| *silent >= settings.lease);
     Some(Standby::Takes(timing::takeover(settings).saturating_sub(silent.unwrap_or_default())))
+}
+
+fn why_holds_off(now: Instant, supervisor: &Supervisor) -> String {
+    let me = supervisor.peers().me();
+    match supervisor.role_since() {
+        Some((_, RoleReason::GaveUp(why @ GiveUp::EndsOften { .. }))) => format!("{why} on {me}"),
+        Some((_, RoleReason::GaveUp(GiveUp::ScriptFails(_)))) => {
+            format!("its script could not be started on {me} a moment ago")
+        }
+        _ => {
+            let failed = supervisor.failures(now).next().map_or(String::new(), |failure| format!(" ({failure})"));
+            format!("{STARTS_HAVE_FAILED}{failed}")
+        }
+    }
 }
 
 /// Why the votes that are left without the primary make no majority.

@@ -148,7 +148,7 @@ pub(crate) fn reserve(now: Instant, supervisor: &Supervisor) -> Option<Reserve> 
     let (mut successors, mut idle) = (0, lease.idle.iter().map(String::as_str).collect::<BTreeSet<_>>());
     match standby::standby(now, supervisor) {
         Some(Standby::Takes(_) | Standby::Fences(..)) => successors += 1,
-        Some(Standby::Cannot(why) | Standby::NotReady(why) | Standby::Waits(_, why)) => {
+        Some(Standby::Cannot(why) | Standby::LacksVotes(why) | Standby::NotReady(why) | Standby::Waits(_, why)) => {
             lacks(peers.me(), Lack::Takeover, &why)
         }
         Some(Standby::Paused) | None => {}

@@ -180,7 +180,9 @@ fn add_lease(detail: &mut Detail, now: Instant, supervisor: &Supervisor) {
     detail.standby = standby.and_then(|standby| match standby {
         Standby::Takes(after) => Some(after),
         Standby::Fences(..) => Some(Duration::ZERO),
-        Standby::Paused | Standby::Waits(..) | Standby::NotReady(_) | Standby::Cannot(_) => None,
+        Standby::Paused | Standby::Waits(..) | Standby::NotReady(_) | Standby::LacksVotes(_) | Standby::Cannot(_) => {
+            None
+        }
     });
 }
 

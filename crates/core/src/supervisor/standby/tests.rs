@@ -221,6 +221,20 @@ fn a_script_that_cannot_be_started_takes_nothing_over() {
 }
 
 #[test]
+fn a_script_that_is_back_is_not_said_not_to_work() {
+    let (mut bench, _) = healthy();
+    bench.set_role(Role::Primary);
+    bench.worker_ends();
+    let failures = Vec::from([fails(Hook::Status, Exit::NotStarted("/r: gone".to_string()))]);
+    let report = Report { failures, ..report_of(State::Unknown, Some(lease(&["b", "c"]))) };
+    bench.give(Input::Worker(bench.worker(), ToDaemon::Report(Box::new(report))));
+    bench.worker_exits(WorkerExit::Farewell(Farewell::GaveUp(GiveUp::ScriptFails(s(10)))));
+    bench.reports(State::Stopped, Some(lease(&["b", "c"])));
+    let said = says(&bench);
+    assert!(said.ends_with(" s: its script could not be started on a a moment ago"), "{said}");
+}
+
+#[test]
 fn a_part_that_cannot_work_here_is_told_here_and_elsewhere_and_warned_of_once() {
     let (mut bench, b) = healthy();
     bench.take();
