@@ -517,6 +517,7 @@ impl World {
                     assert!(!worker.told_to_end || is_last, "{order:?} to a worker that ends");
                     worker.told_to_end |= is_last || matches!(order, Order::End { .. });
                 }
+                Action::HearOut(_) => panic!("among originals no worker is replaced for its silence"),
                 Action::KillWorker(id) => assert!(self.workers.get(&id).is_some_and(|worker| worker.told_to_end)),
                 Action::Serve { worker, link, from, asks, answers, resuid: _ } => {
                     self.use_id(link.0);

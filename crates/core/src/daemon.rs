@@ -208,6 +208,7 @@ impl Daemon {
                 self.named(pass, &resource, |supervisor, cx| supervisor.on_pause_recorded(cx, id, result));
             }
             Input::Worker(id, said) => self.hear_worker(pass, id, said),
+            Input::HeardOut(id) => self.of(pass, id, |supervisor, cx| supervisor.on_heard_out(cx, id)),
             Input::FenceLooked { resource, node, cut_off } => {
                 if cut_off.is_some() {
                     self.common.rivals.end_call(now, &node);

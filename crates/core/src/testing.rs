@@ -376,8 +376,12 @@ impl DaemonBench {
     }
 
     pub(crate) fn give(&mut self, input: daemon::Input) {
-        let actions = self.daemon.handle(self.now, input);
-        self.actions.extend(actions);
+        for action in self.daemon.handle(self.now, input) {
+            match action {
+                daemon::Action::HearOut(id) => self.give(daemon::Input::HeardOut(id)),
+                other => self.actions.push(other),
+            }
+        }
         let deadline = self.daemon.next_deadline();
         assert!(deadline.is_none_or(|deadline| deadline > self.now), "the deadline has passed");
     }

@@ -285,6 +285,7 @@ impl DaemonProcess {
         match said {
             FromWorker::Started(pid) => Input::WorkerStarted(id, u32::try_from(pid.0).unwrap()),
             FromWorker::Said(said) => Input::Worker(id, said),
+            FromWorker::HeardOut => Input::HeardOut(id),
             FromWorker::Gone(exit) => {
                 kernel.tell(self.host, "daemon", || format!("worker {} has ended: {exit:?}", id.0));
                 self.workers.remove(&id);
@@ -346,6 +347,7 @@ impl DaemonProcess {
                     kernel.run_script(self.host, self.pid, &call);
                 }
                 Action::EndCheck(id) => kernel.kill_script(self.pid, id),
+                Action::HearOut(id) => kernel.soon(self.pid, Happening::FromWorker(id, FromWorker::HeardOut)),
                 Action::KillWorker(id) => {
                     kernel.tell(self.host, "daemon", || format!("kills worker {}", id.0));
                     if let Some(pid) = self.workers.get(&id) {

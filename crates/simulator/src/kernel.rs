@@ -104,6 +104,8 @@ pub(crate) enum Happening {
 pub(crate) enum FromWorker {
     Started(Pid),
     Said(ToDaemon),
+    /// Not by the worker: nothing else is on its way.
+    HeardOut,
     Gone(WorkerExit),
 }
 

@@ -296,6 +296,7 @@ impl Daemons {
                 }
                 Action::StartWorker { id, .. } => assert!(self.workers.insert(id)),
                 Action::KillWorker(id) | Action::Carry { id, .. } => assert!(self.workers.contains(&id)),
+                Action::HearOut(id) => self.tell(DaemonInput::HeardOut(id)),
                 Action::Order { id, order } => {
                     // A verdict may come when the one that asked has ended; its number is nobody else's.
                     let lives = self.workers.contains(&id);

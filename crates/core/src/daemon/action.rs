@@ -125,6 +125,8 @@ pub enum Action {
     Check(u64, Arc<Probe>),
     /// End such a call at once.
     EndCheck(u64),
+    /// Pass on all that a worker has said so far, and then [`Input::HeardOut`](super::Input::HeardOut).
+    HearOut(WorkerId),
     /// End a worker process that does not end by itself.
     KillWorker(WorkerId),
     /// Pass the two connections of a primary to the worker that serves it.

@@ -96,6 +96,8 @@ pub enum Input {
     NamesRecorded(Result<(), String>),
     /// A worker tells this daemon something.
     Worker(WorkerId, ToDaemon),
+    /// It has said no more than that ([`Action::HearOut`](super::Action::HearOut)).
+    HeardOut(WorkerId),
     /// Before the fence script is called this host has looked at its own network.
     FenceLooked {
         /// For which resource.

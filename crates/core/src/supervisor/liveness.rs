@@ -77,6 +77,9 @@ impl Supervisor {
     /// When another worker takes the place of one that is frozen while the daemon is not. A primary's would outlive its lease, a standby's would take
     /// nothing over.
     pub(super) fn replace_at(&self) -> Option<Instant> {
+        if self.latest.is_doubted {
+            return None;
+        }
         if self.stands_by() {
             return Some(self.latest.replace_at).filter(|_| self.expects_reports() && !self.latest.is_killed);
         }
@@ -137,7 +140,7 @@ impl Supervisor {
             Some(_) if self.stands_by() => (self.worker_silence_limit() * STANDBY_TIMES).max(MIN_STANDBY_REPLACE),
             Some(_) => limit,
         };
-        (self.latest.heard, self.latest.replace_at) = (now, now + limit);
+        (self.latest.heard, self.latest.replace_at, self.latest.is_doubted) = (now, now + limit, false);
     }
 
     /// Tells of a silent worker, and replaces it when it is time.
@@ -164,7 +167,18 @@ impl Supervisor {
         }
         match self.stands_by().then(|| cx.common.pace.turn_to_replace(cx.now)) {
             Some(turn) if turn > cx.now => self.latest.replace_at = turn,
-            _ => self.kill_worker(cx, id, WorkerFault::Silent),
+            // A daemon that is behind with its work would kill those that have spoken in time, in the midst of their `stop`.
+            _ => {
+                self.latest.is_doubted = true;
+                cx.out.push(Action::HearOut(id));
+            }
+        }
+    }
+
+    /// All has been heard that the worker had said when it was doubted.
+    pub(crate) fn on_heard_out(&mut self, cx: &mut Context<'_>, id: WorkerId) {
+        if core::mem::take(&mut self.latest.is_doubted) && self.replace_at().is_some_and(|at| cx.now >= at) {
+            self.kill_worker(cx, id, WorkerFault::Silent);
         }
     }
 

@@ -348,6 +348,7 @@ impl Shell {
                 Action::StartWorker { id, assignment } => self.workers.start(id, assignment),
                 Action::Order { id, order } => self.workers.order(id, order),
                 Action::Carry { id, lease, wake_at } => self.workers.carry(id, lease, wake_at),
+                Action::HearOut(id) => self.workers.hear_out(id),
                 Action::KillWorker(id) => self.workers.kill(id),
                 Action::OpenTrunk(id, call) => self.trunks.open(id, call),
                 Action::SayOnTrunk { id, message } => {

@@ -65,10 +65,19 @@ struct Handle {
     resource: String,
     lock: PathBuf,
     orders: Outbox<Packet>,
-    hurry: Rc<Notify>,
-    kill: Rc<Notify>,
+    bells: Rc<Bells>,
     /// Of its lease, while it rests.
     lease: Option<OwnedFd>,
+}
+
+/// What the task of a worker is asked for.
+#[derive(Debug, Default)]
+struct Bells {
+    /// It must begin now, if it has not.
+    hurry: Notify,
+    /// To say when nothing of it is left to be read.
+    hear_out: Notify,
+    kill: Notify,
 }
 
 impl Workers {
@@ -188,9 +197,9 @@ impl Workers {
     pub(super) fn start(&mut self, id: WorkerId, assignment: Box<Assignment>) {
         let name = assignment.resource.name.clone();
         let title = worker_title(&assignment.resource.name, assignment.role);
-        let hurry = Rc::new(Notify::new());
+        let bells = Rc::new(Bells::default());
         if assignment.is_urgent() {
-            hurry.notify_one();
+            bells.hurry.notify_one();
         }
         let lock = lock_path(&self.pidfile, &name);
         let has_lease = assignment.role == Role::Primary && assignment.lease.is_some();
@@ -209,14 +218,12 @@ impl Workers {
         let (orders, unsent) = outbox(MAX_ORDERS + MAX_DUE_ORDERS);
         // The first into an empty line: there is room.
         let _ = orders.put(Box::new((ToWorker::Setup(Box::new(setup)), theirs)));
-        let kill = Rc::new(Notify::new());
-        let (hurried, killed) = (Rc::clone(&hurry), Rc::clone(&kill));
-        let handle = Handle { resource: name.clone(), lock: lock.clone(), orders, hurry: hurried, kill: killed, lease };
+        let handle = Handle { resource: name.clone(), lock: lock.clone(), orders, bells: Rc::clone(&bells), lease };
         self.running.insert(id, handle);
         let (news, forks, starts) = (self.news.clone(), Rc::clone(&self.forks), Rc::clone(&self.starts));
         tokio::task::spawn_local(async move {
-            let who = Who { id, title, resource: name, hurry };
-            let exit = match life(&who, unsent, &kill, &news, &starts, &forks).await {
+            let who = Who { id, title, resource: name, bells };
+            let exit = match life(&who, unsent, &news, &starts, &forks).await {
                 Ok(exit) => exit,
                 Err(error) => WorkerExit::NotStarted(error.to_string()),
             };
@@ -235,7 +242,7 @@ impl Workers {
     pub(super) fn order(&self, id: WorkerId, order: Order) {
         // Whoever comes after it waits for its end.
         if let (Order::End { .. } | Order::Leave { .. }, Some(handle)) = (&order, self.running.get(&id)) {
-            handle.hurry.notify_one();
+            handle.bells.hurry.notify_one();
         }
         self.tell(id, ToWorker::Order(order), Vec::new());
     }
@@ -262,9 +269,15 @@ impl Workers {
         self.tell(id, ToWorker::Serve { link, from: from.to_string(), resuid }, connections.into())
     }
 
+    pub(super) fn hear_out(&self, id: WorkerId) {
+        if let Some(handle) = self.running.get(&id) {
+            handle.bells.hear_out.notify_one();
+        }
+    }
+
     pub(super) fn kill(&self, id: WorkerId) {
         if let Some(handle) = self.running.get(&id) {
-            handle.kill.notify_one();
+            handle.bells.kill.notify_one();
         }
     }
 
@@ -292,7 +305,7 @@ impl Workers {
                     target: &handle.resource,
                     "the worker is stuck and would miss what it must know: killing it; another one takes its place"
                 );
-                handle.kill.notify_one();
+                handle.bells.kill.notify_one();
                 false
             }
         }
@@ -338,35 +351,36 @@ struct Who {
     id: WorkerId,
     title: String,
     resource: String,
-    /// It must begin now, if it has not.
-    hurry: Rc<Notify>,
+    bells: Rc<Bells>,
 }
 
 /// Starts a worker when its turn has come, hears it until it is gone, and says how it ended.
 async fn life(
     who: &Who,
     unsent: Unsent<Packet>,
-    kill: &Notify,
     news: &mpsc::Sender<News>,
     starts: &Starts,
     forks: &Forks,
 ) -> io::Result<WorkerExit> {
-    let Who { id, title, resource, hurry } = who;
+    let Who { id, title, resource, bells } = who;
     let id = *id;
     // Boxed: the task keeps no memory for them afterwards.
-    let turn = Box::pin(starts.turn(hurry)).await?;
+    let turn = Box::pin(starts.turn(&bells.hurry)).await?;
     let (fork, channel) = Box::pin(forks.start(title)).await?;
     let channel = Rc::new(channel);
     tell(news, Input::WorkerStarted(id, fork.pid.as_raw_pid().unsigned_abs())).await;
     let sender = tokio::task::spawn_local(send_all(Rc::clone(&channel), unsent));
-    let first = tokio::time::timeout(START_TIME, hear(title, &fork, &channel, kill)).await;
+    let first = tokio::time::timeout(START_TIME, hear(title, &fork, &channel, bells)).await;
     turn.end();
     let mut heard = match first {
         Ok(heard) => heard,
-        Err(_) => hear(title, &fork, &channel, kill).await,
+        Err(_) => hear(title, &fork, &channel, bells).await,
     };
     let mut farewell = None;
     while let Some(messages) = heard {
+        if messages.is_empty() {
+            tell(news, Input::HeardOut(id)).await;
+        }
         for message in messages {
             let Ok(room) = news.reserve().await else { break };
             match message {
@@ -376,10 +390,17 @@ async fn life(
                 FromWorker::Farewell(last) => farewell = Some(last),
             }
         }
-        heard = hear(title, &fork, &channel, kill).await;
+        heard = hear(title, &fork, &channel, bells).await;
     }
     sender.abort();
-    Ok(match (farewell, Box::pin(fork.end(kill)).await) {
+    let mut end = Box::pin(fork.end(&bells.kill));
+    let exit = loop {
+        tokio::select! {
+            exit = &mut end => break exit,
+            () = bells.hear_out.notified() => tell(news, Input::HeardOut(id)).await,
+        }
+    };
+    Ok(match (farewell, exit) {
         // Its last words count when nobody can tell how it ended.
         (Some(farewell), None | Some(Exit::Code(0))) => WorkerExit::Farewell(farewell),
         (_, Some(Exit::Code(code))) => WorkerExit::Code(code),
@@ -388,14 +409,15 @@ async fn life(
     })
 }
 
-/// The next messages of a worker; `None` when it is gone, or makes no sense and is ended. Kills it when asked to.
-async fn hear(title: &str, fork: &Fork, channel: &Channel, kill: &Notify) -> Option<Vec<FromWorker>> {
+/// The next messages of a worker, or none when it was to be heard out; `None` when it is gone, or makes no sense and is ended. Kills it when asked to.
+async fn hear(title: &str, fork: &Fork, channel: &Channel, bells: &Bells) -> Option<Vec<FromWorker>> {
     loop {
         let heard = tokio::select! {
             // One that has closed its channel may have ended.
             biased;
             heard = channel.receive::<Vec<FromWorker>>() => heard,
-            () = kill.notified() => {
+            () = bells.hear_out.notified() => return Some(Vec::new()),
+            () = bells.kill.notified() => {
                 fork.kill();
                 continue;
             }

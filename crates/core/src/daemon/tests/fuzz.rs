@@ -254,7 +254,9 @@ impl Fuzz {
                     self.workers.insert(*id, (name.clone(), assignment.role));
                     self.all_workers.push(*id);
                 }
-                Action::Order { id, .. } | Action::KillWorker(id) => assert!(self.workers.contains_key(id)),
+                Action::Order { id, .. } | Action::HearOut(id) | Action::KillWorker(id) => {
+                    assert!(self.workers.contains_key(id))
+                }
                 Action::Serve { worker, link, asks, answers, .. } => {
                     self.check_hand_over(*worker, *asks, *answers);
                     assert!(!self.links.contains(link));
