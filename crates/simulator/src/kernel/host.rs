@@ -54,7 +54,7 @@ pub(crate) struct Host {
     pub(crate) disk: Disk,
     /// Of the list of nodes in its configuration.
     pub(crate) edition: u32,
-    is_shorter: bool,
+    pub(crate) is_shorter: bool,
 }
 
 /// What outlives a loss of power: the record of the vote.

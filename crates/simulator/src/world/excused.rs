@@ -52,8 +52,9 @@ impl World {
                     || self.have_voters_changed();
             }
             // Times that are shortened then come to the same.
-            Fault::Retime(_) => {
-                return self.faults.contains_key("lost records")
+            Fault::Retime(host) => {
+                return !self.kernel.host(*host).is_shorter
+                    && self.faults.contains_key("lost records")
                     && self.kernel.hosts.iter().any(|host| host.disk.record.is_none());
             }
             Fault::DiskDamaged(host) => return self.is_far_ahead(*host),
