@@ -13,6 +13,7 @@ use alloc::vec::Vec;
 
 use crate::config::Resource;
 use crate::hooks::{Exit, Finished, Hook, HookAction, HookQueue, Limits, Outcome, Reason};
+use crate::lease::Budget;
 use crate::lease::rules::{Rule, is_off};
 use crate::time::{Duration, Instant};
 
@@ -29,8 +30,8 @@ pub(crate) struct Permit {
     pub(crate) epoch: Option<u64>,
     /// The resource may run until then.
     pub(crate) until: Instant,
-    /// The time for its end after that.
-    pub(crate) budget: Duration,
+    /// Its end after that.
+    pub(crate) budget: Budget,
 }
 
 /// What the guardian wants done or told.
@@ -64,6 +65,8 @@ struct Tries {
     again_at: Option<Instant>,
     /// The end of a permit that has been acted on. An answer that comes late may bring another one.
     expired: Option<Instant>,
+    /// The last one was a `kill` that the script may know no more.
+    was_doubtful: bool,
 }
 
 #[derive(Debug, Default)]
@@ -75,9 +78,6 @@ pub(crate) struct Guardian {
     stage: Stage,
     /// There is no time for a clean `stop`.
     in_haste: bool,
-    /// A reload has taken `kill_timeout` away, and the lender still waits no longer than that was. So `kill` is called once more, and `stop` after it: the
-    /// script may know it no more.
-    knew_kill: bool,
     has_failed: bool,
     deeds: Vec<Deed>,
 }
@@ -104,12 +104,10 @@ impl Guardian {
     /// The lender waits no longer than it has promised, whatever the file says by now.
     pub(crate) fn set_permit(&mut self, permit: Option<Permit>) {
         self.permit = permit;
-        self.knew_kill &= permit.is_some_and(|permit| permit.budget < self.limits.stop);
-        self.hooks.set_limits(permit.map_or(self.limits, |permit| self.limits.ending_within(permit.budget)));
+        self.hooks.set_limits(permit.map_or(self.limits, |permit| self.limits.ending_within(permit.budget.span)));
     }
 
     pub(crate) fn reconfigure(&mut self, resource: &Resource) {
-        self.knew_kill = (self.knew_kill || self.limits.knows_kill()) && resource.kill_timeout.is_none();
         self.limits = Limits::of(resource);
         self.set_permit(self.permit);
     }
@@ -166,8 +164,7 @@ impl Guardian {
         self.deeds.extend((!self.has_failed).then_some(Deed::Stopping));
         let is_late = self.expired(now).is_some();
         self.in_haste |= is_late;
-        let may_kill = self.limits.knows_kill() || (self.knew_kill && self.is_ending());
-        let hook = if self.in_haste && may_kill { Hook::Kill } else { Hook::Stop };
+        let hook = if self.in_haste && self.may_kill() { Hook::Kill } else { Hook::Stop };
         self.queue(now, |hooks, out| {
             hooks.push_urgent_stop(now, hook, reason, out);
             if is_late {
@@ -176,11 +173,26 @@ impl Guardian {
         });
     }
 
+    /// The file may have lost its `kill_timeout` while the lender still waits no longer than that was. Then `kill` and `stop` are tried by turns.
+    fn may_kill(&self) -> bool {
+        let is_promised =
+            self.permit.is_some_and(|Permit { budget, .. }| budget.kills && budget.span < self.limits.stop);
+        self.limits.knows_kill()
+            || (is_promised && matches!(self.stage, Stage::Ending(Tries { was_doubtful: false, .. })))
+    }
+
     /// Ends the resource: [`Deed::Closed`] or [`Deed::Failed`] follows.
     pub(crate) fn close(&mut self, now: Instant, reason: Reason) {
         if !self.is_ending() {
             let expired = self.expired(now);
-            self.stage = Stage::Ending(Tries { since: now, reason: reason.clone(), count: 1, again_at: None, expired });
+            self.stage = Stage::Ending(Tries {
+                since: now,
+                reason: reason.clone(),
+                count: 1,
+                again_at: None,
+                expired,
+                was_doubtful: false,
+            });
             self.hooks.hold_notices();
             self.stop(now, reason);
         }
@@ -210,7 +222,7 @@ impl Guardian {
             Stage::Open => self.close(now, EXPIRED.into()),
             Stage::Ending(tries) if tries.expired != Some(until) => {
                 (tries.expired, tries.again_at) = (Some(until), None);
-                if self.permit.is_some_and(|permit| now >= until + permit.budget) {
+                if self.permit.is_some_and(|permit| now >= until + permit.budget.span) {
                     // This process was frozen. The `stop` may have worked meanwhile: no reason yet to reboot.
                     tries.since = now;
                 }
@@ -251,7 +263,7 @@ impl Guardian {
     fn budget_ends(&self) -> Option<Instant> {
         let Stage::Ending(tries) = &self.stage else { return None };
         // After this process was frozen past the end of its permit it is too late already, but `stop` may well work.
-        self.permit.filter(|_| !self.has_failed).map(|permit| permit.until.max(tries.since) + permit.budget)
+        self.permit.filter(|_| !self.has_failed).map(|permit| permit.until.max(tries.since) + permit.budget.span)
     }
 
     fn fail(&mut self) {
@@ -275,20 +287,23 @@ impl Guardian {
     /// A `stop` that fails is checked with `status`, and tried again.
     fn on_finished(&mut self, now: Instant, finished: &Finished) {
         let Stage::Ending(tries) = &mut self.stage else { return };
+        if finished.hook.ends() {
+            tries.was_doubtful = finished.hook == Hook::Kill && !self.limits.knows_kill();
+        }
         let is_stopped = match finished.hook {
-            Hook::Kill if !self.limits.knows_kill() => {
-                let reason = tries.reason.clone();
-                self.knew_kill = false;
-                return self.stop(now, reason);
-            }
-            Hook::Stop | Hook::Kill if finished.outcome.is_success() => true,
+            Hook::Stop | Hook::Kill if finished.outcome.is_success() && !tries.was_doubtful => true,
             Hook::Stop | Hook::Kill => {
                 self.in_haste = true;
-                return self.queue(now, |hooks, out| hooks.push(now, Hook::Status, "stop has failed", out));
+                let reason = if tries.was_doubtful { "kill has ended" } else { "stop has failed" };
+                return self.queue(now, |hooks, out| hooks.push(now, Hook::Status, reason, out));
             }
             Hook::Status if !self.hooks.has(Hook::Stop) => finished.outcome == Outcome::Ended(Exit::Code(1)),
             _ => return,
         };
+        if !is_stopped && tries.was_doubtful {
+            let reason = tries.reason.clone();
+            return self.stop(now, reason);
+        }
         if !is_stopped && tries.count < LAST_STOP_TRIES {
             (tries.count, tries.again_at) = (tries.count + 1, Some(now + LAST_STOP_PAUSE));
             return;

@@ -6,7 +6,7 @@ use alloc::string::{String, ToString as _};
 use alloc::vec::Vec;
 
 use crate::config::Program;
-use crate::lease::{Grant, Unasked, Voters};
+use crate::lease::{Budget, Grant, Unasked, Voters};
 use crate::names::Names;
 use crate::pause::PauseRecord;
 use crate::roles::{Kept, Roles};
@@ -28,8 +28,8 @@ pub struct Waiting {
     pub until: Instant,
     /// It runs by the word of an operator.
     pub is_forced: bool,
-    /// How long its end may take when the lease is over, as the voters were promised.
-    pub budget: Duration,
+    /// Its end when the lease is over, as the voters were promised.
+    pub budget: Budget,
     /// What runs the resource, in the words of the configuration. Later versions compare it with theirs, so the words stay as they are.
     pub program: String,
     /// Whose votes carry its lease.
@@ -143,7 +143,7 @@ impl Assignment {
         }
         // Newer than what the daemon has seen, and than what was recorded of a pause.
         part.keep_until = waiting.lease();
-        part.promised = Some(waiting.budget);
+        (part.promised, part.has_met) = (Some(waiting.budget), true);
         Succession::GoesOn
     }
 
@@ -162,7 +162,7 @@ impl Assignment {
         // Its lease may be over at any moment. The record of the vote tells the same, unless that is lost.
         part.must_stop |= was_killed && part.keep_until.is_none() && part.pause.paused.is_none();
         // Only from the worker that was seen to wait: what an older one has left may be of another boot, with another clock.
-        let has_met = part.promised.is_some() && !part.force;
+        let has_met = part.has_met && !part.force;
         let is_current = |Grant { until, terms, .. }| part.keep_until <= Some(until) && until <= now + terms.lease;
         // Other voters or times take new votes, and a candidate gets those sooner than a holder.
         let is_same = |left: &Bequest| {
@@ -170,7 +170,7 @@ impl Assignment {
         };
         if let Some(left) = bequest.filter(|left| has_met && is_current(left.grant) && is_same(left)) {
             (part.grant, part.keep_until, part.promised) =
-                (Some(left.grant), Some(left.grant.until), Some(left.grant.terms.stop));
+                (Some(left.grant), Some(left.grant.until), Some(left.grant.terms.budget()));
         }
     }
 }
@@ -184,7 +184,7 @@ mod tests {
 
     #[test]
     fn a_lease_is_inherited_only_if_it_is_the_one_that_runs_and_the_file_says_the_same() {
-        let part = LeasePart { keep_until: Some(START + s(1)), promised: Some(s(1)), ..LeasePart::default() };
+        let part = LeasePart { keep_until: Some(START + s(1)), has_met: true, ..LeasePart::default() };
         let met = Assignment { lease: Some(part), ..assignment(Role::Primary, "") };
         let (terms, voters) = (terms(&met.resource), Voters::of(&met.resource).digest());
         let inherits = |until, terms, voters| {

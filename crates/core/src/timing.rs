@@ -25,7 +25,7 @@ pub fn terms(resource: &Resource) -> Terms {
     let (lease, stop) = (resource.lease, resource.last_budget());
     let longest = MAX_DURATION.saturating_sub(stop).max(lease);
     let lease = if is_fenced_pair(resource) { (lease + resource.fence_timeout).min(longest) } else { lease };
-    Terms { lease, stop }
+    Terms { lease, stop, kills: resource.kill_timeout.is_some() }
 }
 
 /// How long after the last sign of a primary a watchdog makes complaint number `count`, counted from 1. Only the one that is enough has to come

@@ -316,7 +316,7 @@ impl Worker {
     pub fn guarded(&self) -> Option<Guarded> {
         let permit = self.base.guardian.permit()?;
         let renewed_before = hardware_watchdog::renewed_before(&self.base.resource);
-        Some(Guarded { until: permit.until + permit.budget, renewed_before })
+        Some(Guarded { until: permit.until + permit.budget.span, renewed_before })
     }
 
     /// The settings in force.

@@ -1,5 +1,6 @@
 //! The file in which a primary that waits for the next daemon, and the worker of that daemon, find each other. It lies beside the lock that the first
-//! one holds and the other one wants. Both may be of different versions, so it is text, and its form does not change.
+//! one holds and the other one wants. Both may be of different versions, so it is text, and its form does not change but for more words at
+//! the end of a line.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -9,7 +10,7 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use hastmon_core::lease::{FOR_EVER, Grant, Terms};
+use hastmon_core::lease::{Budget, FOR_EVER, Grant, Terms};
 use hastmon_core::succession::{Bequest, Counted, Succession, Waiting};
 use hastmon_core::time::Instant;
 use rustix::fs::OFlags;
@@ -25,6 +26,8 @@ mod counted;
 const WAITS: &str = "hastmon waits 1";
 /// The second word where no lease runs, but the word of an operator.
 const FORCED: &str = "forced";
+/// Behind the numbers of both files: the time for the end is meant for `kill`.
+const KILLS: &str = "kill";
 /// Every line but the last has this length, so that writing one over another needs no room on the disk.
 const LINE_BYTES: usize = 64;
 /// The second line: what the next worker says, with a number that is another one each time.
@@ -83,7 +86,11 @@ impl Meeting {
             counted::write(&self.lock, &waiting.counts);
         }
         let until = if waiting.is_forced { FORCED.to_string() } else { waiting.until.as_nanos().to_string() };
-        write_line(&self.file, 0, &format!("{WAITS} {until} {}", waiting.budget.as_nanos()))
+        write_line(
+            &self.file,
+            0,
+            &format!("{WAITS} {until} {}{}", waiting.budget.span.as_nanos(), kind(waiting.budget)),
+        )
     }
 
     /// Waits until the next worker has said, once more, what becomes of what runs.
@@ -126,9 +133,9 @@ pub(crate) fn read(lock: &Path) -> Option<Waiting> {
     let mut bytes = vec![0; usize::try_from(file.metadata().ok()?.len()).ok()?.min(MOST_BYTES)];
     file.read_exact_at(&mut bytes, 0).ok()?;
     let (head, program) = bytes.split_at_checked(usize::try_from(PROGRAM_AT).ok()?)?;
-    let (until, budget) =
-        std::str::from_utf8(head).ok()?.lines().next()?.strip_prefix(WAITS)?.trim().split_once(' ')?;
-    let budget = Duration::from_nanos(budget.parse().ok()?);
+    let mut words = std::str::from_utf8(head).ok()?.lines().next()?.strip_prefix(WAITS)?.split_whitespace();
+    let (until, span) = (words.next()?, Duration::from_nanos(words.next()?.parse().ok()?));
+    let budget = Budget { span, kills: words.any(|word| word == KILLS) };
     let is_forced = until == FORCED;
     let until = if is_forced { FOR_EVER } else { Instant::from_nanos(until.parse().ok()?) };
     Some(Waiting {
@@ -143,7 +150,7 @@ pub(crate) fn read(lock: &Path) -> Option<Waiting> {
 /// Leaves the lease for the next worker. To be called while the lock is held.
 pub(crate) fn bequeath(lock: &Path, Bequest { grant: Grant { epoch, until, terms }, voters }: Bequest) {
     let (until, lease, stop) = (until.as_nanos(), terms.lease.as_nanos(), terms.stop.as_nanos());
-    let line = format!("{LEAVES} {epoch} {until} {lease} {stop} {voters}\n");
+    let line = format!("{LEAVES} {epoch} {until} {lease} {stop} {voters}{}\n", kind(terms.budget()));
     let file = open_trusted(&beside(lock, "lease"), OFlags::WRONLY | OFlags::CREATE | OFlags::TRUNC);
     if let Err(error) = file.map_err(io::Error::from).and_then(|file| file.write_all_at(line.as_bytes(), 0)) {
         log::warn!("cannot leave the lease beside {}: {error}; the next worker asks for a new one", lock.display());
@@ -156,10 +163,11 @@ pub(crate) fn inherit(lock: &Path) -> Option<Bequest> {
     let file = open_trusted(&path, OFlags::RDONLY).ok()?;
     fs::remove_file(&path).ok()?;
     let text = io::read_to_string(file.take(BEQUEST_BYTES)).ok()?;
-    let words = text.strip_prefix(LEAVES)?.strip_prefix(' ')?.strip_suffix('\n')?.split(' ');
-    let numbers: Vec<u64> = words.map(|word| word.parse().ok()).collect::<Option<_>>()?;
-    let [epoch, until, lease, stop, voters] = numbers.try_into().ok()?;
-    let terms = Terms { lease: Duration::from_nanos(lease), stop: Duration::from_nanos(stop) };
+    let mut words = text.strip_prefix(LEAVES)?.strip_prefix(' ')?.strip_suffix('\n')?.split(' ');
+    let mut number = || words.next()?.parse::<u64>().ok();
+    let (epoch, until, lease, stop, voters) = (number()?, number()?, number()?, number()?, number()?);
+    let kills = words.any(|word| word == KILLS);
+    let terms = Terms { lease: Duration::from_nanos(lease), stop: Duration::from_nanos(stop), kills };
     Some(Bequest { grant: Grant { epoch, until: Instant::from_nanos(until), terms }, voters })
 }
 
@@ -181,6 +189,10 @@ pub(crate) async fn find(mut silent: BTreeSet<PathBuf>) -> BTreeMap<PathBuf, Wai
         }
         tokio::time::sleep(ASK_EVERY).await;
     }
+}
+
+fn kind(budget: Budget) -> String {
+    if budget.kills { format!(" {KILLS}") } else { String::new() }
 }
 
 fn write_line(file: &File, at: u64, text: &str) -> io::Result<()> {
@@ -205,7 +217,7 @@ mod tests {
 
     fn waiting(until: u64) -> Waiting {
         let program = "address 192.0.2.1/24; unit \"é x\"".to_string();
-        let budget = Duration::from_secs(120);
+        let budget = Budget { span: Duration::from_secs(120), kills: until == 7 };
         Waiting {
             until: Instant::from_nanos(until),
             is_forced: until == u64::MAX,
@@ -280,11 +292,11 @@ mod tests {
     fn a_lease_is_inherited_once_and_only_as_a_whole() {
         let dir = tempfile::tempdir().unwrap();
         let lock = dir.path().join("pid.web");
-        let terms = Terms { lease: Duration::from_secs(3), stop: Duration::from_millis(250) };
+        let terms = Terms { lease: Duration::from_secs(3), stop: Duration::from_millis(250), kills: true };
         let left = Bequest { grant: Grant { epoch: 7, until: Instant::from_nanos(99), terms }, voters: u64::MAX };
         bequeath(&lock, left);
         let text = fs::read_to_string(beside(&lock, "lease")).unwrap();
-        assert_eq!(text, "hastmon leaves 1 7 99 3000000000 250000000 18446744073709551615\n");
+        assert_eq!(text, "hastmon leaves 1 7 99 3000000000 250000000 18446744073709551615 kill\n");
         assert_eq!([inherit(&lock), inherit(&lock)], [Some(left), None]);
         for length in 0..text.len() {
             fs::write(beside(&lock, "lease"), &text[..length]).unwrap();

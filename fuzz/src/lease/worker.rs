@@ -28,6 +28,7 @@ pub(crate) fn worker(data: &[u8]) {
         force: how & 2 == 2,
         keep_until: (is_primary && how & 4 == 4).then(|| START + span(&mut input)),
         promised: None,
+        has_met: false,
         seed: number(&mut input),
         pause: Pause::default(),
         must_stop: false,

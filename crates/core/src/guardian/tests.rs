@@ -52,7 +52,11 @@ impl Bench {
 
     fn renew(&mut self) {
         self.until = self.now + Duration::from_secs(3);
-        self.guardian.set_permit(Some(Permit { epoch: Some(1), until: self.until, budget: BUDGET }));
+        self.guardian.set_permit(Some(Permit {
+            epoch: Some(1),
+            until: self.until,
+            budget: Budget { span: BUDGET, kills: self.guardian.limits.knows_kill() },
+        }));
     }
 
     fn take(&mut self, step: Step) {
@@ -136,7 +140,7 @@ fn a_start_that_has_waited_while_the_process_was_frozen_is_not_run() {
 fn the_lease_of_an_earlier_worker_starts_nothing() {
     let Bench { mut guardian, now, until, .. } = Bench::new(true);
     assert!(guardian.may_start(now) && !guardian.may_start(until));
-    guardian.set_permit(Some(Permit { epoch: None, until, budget: BUDGET }));
+    guardian.set_permit(Some(Permit { epoch: None, until, budget: Budget { span: BUDGET, kills: true } }));
     assert!(!guardian.may_start(now));
 }
 

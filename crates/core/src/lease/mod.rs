@@ -87,9 +87,25 @@ pub struct Terms {
     pub lease: Duration,
     /// How long `kill` may take after that, or `stop` where the script knows no `kill`.
     pub stop: Duration,
+    /// That time is meant for `kill`.
+    pub kills: bool,
+}
+
+/// How a resource is ended when its lease is over. It goes with the lease from worker to worker: the voters wait no longer, whatever the file says by now.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Budget {
+    /// How long that may take.
+    pub span: Duration,
+    /// That time is meant for `kill`.
+    pub kills: bool,
 }
 
 impl Terms {
+    /// What follows the lease.
+    pub const fn budget(&self) -> Budget {
+        Budget { span: self.stop, kills: self.kills }
+    }
+
     /// How long a vote binds, by the holder's clock.
     pub const fn hold(&self) -> Duration {
         self.lease.saturating_add(self.stop)

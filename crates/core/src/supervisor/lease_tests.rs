@@ -19,7 +19,7 @@ use crate::worker::ToDaemon;
 use alloc::string::ToString;
 use alloc::vec::Vec;
 
-const TERMS: Terms = Terms { lease: Duration::from_secs(3), stop: Duration::from_secs(1) };
+const TERMS: Terms = Terms { lease: Duration::from_secs(3), stop: Duration::from_secs(1), kills: false };
 
 fn held(bench: &DaemonBench) -> LeaseReport {
     LeaseReport {
@@ -399,7 +399,7 @@ fn what_has_left_the_file_is_not_stopped_beside_what_has_run_on_and_may_be_the_s
     let waiting = Waiting {
         until: bench.now + s(3),
         is_forced: false,
-        budget: s(1),
+        budget: crate::lease::Budget { span: s(1), kills: false },
         program: "/r".into(),
         counts: Default::default(),
     };
@@ -610,5 +610,38 @@ fn every_word_in_every_role_and_stage_has_a_defined_result() {
                 }
             }
         }
+    }
+}
+
+#[test]
+fn the_worker_after_one_that_has_died_is_told_what_end_the_voters_were_promised() {
+    let mut bench = of(Role::Primary, "", "");
+    wait(&mut bench, 2, State::Run);
+    let promised = Some(crate::lease::Budget { span: ms(300), kills: true });
+    bench.reports(State::Run, Some(LeaseReport { promised, ..held(&bench) }));
+    bench.take();
+    bench.worker_exits(WorkerExit::Signal(9));
+    let [(_, next)] = &bench.started()[..] else { panic!("{:?}", bench.actions) };
+    assert_eq!(next.lease.as_ref().map(|part| (part.promised, part.has_met)), Some((promised, false)));
+}
+
+#[test]
+fn a_worker_whose_word_waits_to_be_read_is_not_killed_for_its_silence() {
+    for has_spoken in [true, false] {
+        let mut bench = of(Role::Primary, "", "");
+        bench.worker_begins();
+        let id = bench.worker();
+        let is_doubted = (0..20).any(|_| {
+            bench.now = bench.daemon.next_deadline().unwrap();
+            let actions = bench.daemon.handle(bench.now, crate::daemon::Input::Timer);
+            assert!(!actions.iter().any(|action| matches!(action, Action::KillWorker(_))));
+            actions.iter().any(|action| matches!(action, Action::HearOut(_)))
+        });
+        assert!(is_doubted);
+        if has_spoken {
+            bench.reports(State::Stopping, None);
+        }
+        bench.give(crate::daemon::Input::HeardOut(id));
+        assert_eq!(bench.actions.iter().any(|action| matches!(action, Action::KillWorker(_))), !has_spoken);
     }
 }

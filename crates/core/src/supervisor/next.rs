@@ -5,13 +5,15 @@ use alloc::string::String;
 use crate::config::Resource;
 use crate::fence::is_pair;
 use crate::lease::counts::Counts;
-use crate::lease::{Ask, Grant, Voters};
+use crate::lease::{Ask, Budget, Grant, Voters};
 use crate::worker::report::LeaseReport;
 
 #[derive(Debug, Default)]
 pub(super) struct Next {
     /// A lease that was won for it.
     pub(super) grant: Option<Grant>,
+    /// The end of the lease that was held last, as the voters were promised.
+    pub(super) promised: Option<Budget>,
     /// This node has had the lease since it is primary.
     pub(super) has_held: bool,
     /// An operator answers for it.
@@ -36,6 +38,7 @@ impl Next {
 
     pub(super) fn on_report(&mut self, settings: &Resource, lease: &LeaseReport) {
         self.highest = self.highest.max(lease.highest);
+        self.promised = lease.promised.or(self.promised);
         self.stood_for.clone_from(&lease.stands_for);
         self.counts.update(&lease.counts, &settings.nodes);
     }

@@ -463,7 +463,7 @@ fn what_an_operator_has_forced_runs_on_under_the_next_daemon() {
         let waiting = Waiting {
             until: bench.now + s(3),
             is_forced,
-            budget: s(1),
+            budget: crate::lease::Budget { span: s(1), kills: false },
             program: "/r".to_string(),
             counts: Default::default(),
         };
@@ -481,8 +481,13 @@ fn what_an_operator_has_forced_runs_on_under_the_next_daemon() {
 fn a_script_that_was_changed_while_there_was_no_daemon_is_told_as_the_reason_of_the_restart() {
     for (program, is_told) in [("/r", false), ("/old", true)] {
         let until = Instant::from_nanos(0) + s(3600);
-        let waiting =
-            Waiting { until, is_forced: false, budget: s(1), program: program.to_string(), counts: Default::default() };
+        let waiting = Waiting {
+            until,
+            is_forced: false,
+            budget: crate::lease::Budget { span: s(1), kills: false },
+            program: program.to_string(),
+            counts: Default::default(),
+        };
         let found = Found { waiting: [(RESOURCE.to_string(), waiting)].into(), ..Found::default() };
         let config = lease_config(&["b", "c"], "", "exec /r");
         let (daemon, actions) = Daemon::with_found(Instant::from_nanos(0), config, PeerProtocol::Lease, 1, found);

@@ -122,7 +122,8 @@ impl Supervisor {
         let lease = (!self.is_legacy()).then(|| LeasePart {
             grant: self.next.grant.take().filter(|_| role == Role::Primary),
             keep_until: self.lease_until.filter(|_| role == Role::Primary || self.ends.left_running.is_some()),
-            promised: None,
+            promised: self.next.promised,
+            has_met: false,
             voters_before,
             has_held: self.next.has_held && role == Role::Primary,
             force: core::mem::take(&mut self.next.force) && role == Role::Primary,

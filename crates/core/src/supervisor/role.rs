@@ -68,7 +68,7 @@ impl Supervisor {
 
     /// The resource runs here already, and its worker makes way for the next one.
     fn take_over_waiting(&mut self, cx: &mut Context<'_>, waiting: &Waiting) {
-        self.next.force = waiting.is_forced;
+        (self.next.force, self.next.promised) = (waiting.is_forced, Some(waiting.budget));
         // What was recorded of a pause may be over by now.
         self.lease_until = waiting.lease();
         (self.told, self.told_before) = (Role::Primary, Role::Primary);

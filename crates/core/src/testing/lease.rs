@@ -112,7 +112,7 @@ impl Cluster {
     /// A primary for which epoch 5 was won, for this long.
     pub(crate) fn granted(left: Duration, up: &[&str]) -> Self {
         let resource = lease_config(&["b", "c"], "", "").resources.remove(0);
-        let grant = Grant { epoch: 5, until: START + left, terms: Terms { lease: s(3), stop: s(1) } };
+        let grant = Grant { epoch: 5, until: START + left, terms: Terms { lease: s(3), stop: s(1), kills: false } };
         Self::with_grant(Role::Primary, resource, up, Some(grant))
     }
 
@@ -130,6 +130,7 @@ impl Cluster {
             force: false,
             keep_until: None,
             promised: None,
+            has_met: false,
             seed: 7,
             pause,
             must_stop: false,

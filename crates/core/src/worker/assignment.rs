@@ -8,10 +8,10 @@ use serde::{Deserialize, Serialize};
 use super::order::Order;
 use crate::config::{Address, Resource};
 use crate::lease::counts::Counts;
-use crate::lease::{Grant, Unasked, Voters};
+use crate::lease::{Budget, Grant, Unasked, Voters};
 use crate::names::Names;
 use crate::pause::Pause;
-use crate::time::{Duration, Instant};
+use crate::time::Instant;
 use crate::types::Role;
 
 /// What the main daemon tells a worker first: all that it needs to know.
@@ -96,8 +96,10 @@ pub struct LeasePart {
     /// Until when the lease runs that a worker held which has died: what runs may go on until then, but nothing is started under it, because it
     /// may have been given back.
     pub keep_until: Option<Instant>,
-    /// How long the end may take then, when that may be less than the configuration says by now.
-    pub promised: Option<Duration>,
+    /// Its end then, as the voters were promised.
+    pub promised: Option<Budget>,
+    /// That worker has not died: it was seen to wait for this one.
+    pub has_met: bool,
     /// This node has had the lease in the role that it has: it does not ask for it back from a node that has taken over since.
     pub has_held: bool,
     /// The voters by which that lease was won, while those of the file are not in force yet.

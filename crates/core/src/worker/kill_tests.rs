@@ -152,25 +152,46 @@ fn what_runs_under_a_lease_that_nobody_renews_is_not_stopped_in_peace() {
     }
 }
 
+const KNOWS_NO_MORE: &str = "lease 8 stop_timeout 5";
+
+/// These calls follow the end of the lease, with these exit codes, and the last one ends the resource.
+fn is_ended_by(cluster: &mut Cluster, expected: &[(Hook, i32)]) {
+    while calls(cluster).is_empty() {
+        cluster.wait(ms(100));
+    }
+    for (hook, code) in expected {
+        assert_ne!(cluster.bench.state(), State::Stopped);
+        cluster.bench.ends(*hook, *code);
+        cluster.settle();
+    }
+    assert_eq!(cluster.bench.state(), State::Stopped);
+}
+
 #[test]
 fn a_kill_timeout_that_a_reload_takes_away_counts_until_the_votes_are_given_for_the_longer_stop() {
-    for (is_renewed, expected) in [(false, &[Hook::Kill, Hook::Stop][..]), (true, &[Hook::Stop])] {
+    let is_known = [(Hook::Kill, 0), (Hook::Status, 1)];
+    let is_ignored = [(Hook::Kill, 0), (Hook::Status, 0), (Hook::Stop, 0)];
+    for (is_renewed, expected) in [(false, &is_known[..]), (false, &is_ignored), (true, &[(Hook::Stop, 0)])] {
         let mut cluster = runs(KNOWS);
-        let next = lease_config(&["b", "c"], "", "lease 8 stop_timeout 5").resources.remove(0);
+        let next = lease_config(&["b", "c"], "", KNOWS_NO_MORE).resources.remove(0);
         if !is_renewed {
             is_cut_off(&mut cluster);
         }
         cluster.order(Order::Reconfigure(next.into()));
         cluster.wait(s(1));
         is_cut_off(&mut cluster);
-        while calls(&cluster).is_empty() {
-            cluster.wait(ms(100));
-        }
-        for hook in expected {
-            assert_ne!(cluster.bench.state(), State::Stopped);
-            cluster.bench.ends(*hook, 0);
-            cluster.settle();
-        }
-        assert_eq!(cluster.bench.state(), State::Stopped);
+        is_ended_by(&mut cluster, expected);
     }
+}
+
+#[test]
+fn the_next_worker_ends_the_resource_as_the_voters_were_promised_whatever_its_file_says() {
+    let before = runs(KNOWS);
+    let promised = before.bench.worker.report(before.bench.now).lease.unwrap().promised;
+    let resource = lease_config(&["b", "c"], "", KNOWS_NO_MORE).resources.remove(0);
+    let part = LeasePart { keep_until: Some(crate::testing::START + s(2)), promised, ..Cluster::part(None) };
+    let mut cluster = Cluster::with_part(Role::Primary, resource, &[], part, Script { runs: true, ..Script::GOOD });
+    cluster.wait(ms(1900));
+    cluster.bench.script = None;
+    is_ended_by(&mut cluster, &[(Hook::Kill, 0), (Hook::Status, 1)]);
 }

@@ -15,9 +15,9 @@ use crate::hooks::Hook;
 use crate::lease::claim::Claim;
 use crate::lease::counts::Counts;
 use crate::lease::rules::{Rule, is_off};
-use crate::lease::{Ask, GivenBack, Grant, Refusal, Release, Unasked, Voters};
+use crate::lease::{Ask, Budget, GivenBack, Grant, Refusal, Release, Unasked, Voters};
 use crate::rest::REST_BEATS;
-use crate::time::{Duration, Instant, next_beat};
+use crate::time::{Instant, next_beat};
 use crate::timing::terms;
 use crate::types::{Role, State};
 use crate::wire::peer::{Heard, Said};
@@ -67,8 +67,8 @@ pub(crate) struct Members {
     claim: Claim,
     /// Until when the lease runs that the worker before held.
     keep_until: Option<Instant>,
-    /// How long the end may take then, when that is not what the terms say.
-    promised: Option<Duration>,
+    /// Its end then, as the voters were promised.
+    promised: Option<Budget>,
     /// A worker before had the lease, and no other node has been heard to have it since.
     has_held: bool,
     /// The lease is that of the worker before, and has not been renewed here yet.
@@ -150,7 +150,7 @@ impl Members {
         // Members are large, and `collect` sets room aside for four.
         let mut list = Vec::with_capacity(Member::all(resource).count());
         list.extend(Member::all(resource));
-        let is_inherited = claim.epoch().is_some() && part.promised.is_some();
+        let is_inherited = claim.epoch().is_some() && part.has_met;
         let keep_until = part.keep_until.filter(|_| !is_inherited);
         let mut members = Self {
             began: now,

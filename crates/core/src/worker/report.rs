@@ -9,6 +9,7 @@ use crate::event::GiveUp;
 use crate::failures::Failure;
 use crate::fence::Testimony;
 use crate::fitness::Unfit;
+use crate::lease::Budget;
 use crate::lease::counts::Counts;
 use crate::started::Started;
 use crate::time::{Duration, Instant};
@@ -74,6 +75,8 @@ pub struct LeaseReport {
     pub counts: Counts,
     /// Until when what runs here may go on, by a lease that is held here or was.
     pub runs_until: Option<Instant>,
+    /// Its end then, as the voters were promised.
+    pub promised: Option<Budget>,
     /// Nodes that keep their votes for this one.
     pub kept: u32,
     /// The version of the pause, or of its end, that the worker knows of: its daemon may have a later one.

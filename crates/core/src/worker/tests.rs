@@ -419,6 +419,7 @@ fn who_is_to_run_the_resource_or_must_stop_it_waits_behind_nobody_that_stands_by
             grant: None,
             keep_until,
             promised: None,
+            has_met: false,
             force: false,
             seed: 7,
             pause,

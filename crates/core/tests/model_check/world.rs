@@ -40,10 +40,12 @@ const fn units(units: u64) -> Duration {
     Duration::from_nanos(units * SLOW)
 }
 
-const TERMS: Terms = Terms { lease: units(160), stop: units(140) };
+const TERMS: Terms = Terms { lease: units(160), stop: units(140), kills: false };
 /// After a reload: a shorter lease with a longer stop, or the other way round.
-const OTHER_TERMS: [Terms; 2] =
-    [Terms { lease: units(10), stop: units(290) }, Terms { lease: units(310), stop: units(10) }];
+const OTHER_TERMS: [Terms; 2] = [
+    Terms { lease: units(10), stop: units(290), kills: false },
+    Terms { lease: units(310), stop: units(10), kills: false },
+];
 
 /// How much may happen.
 #[derive(Clone, Copy, Debug)]

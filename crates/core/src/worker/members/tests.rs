@@ -3,6 +3,7 @@ use crate::event::Event;
 use crate::hooks::Exit;
 use crate::testing::lease::{Cluster, lease_config};
 use crate::testing::{START, Script, ms, s};
+use crate::time::Duration;
 use crate::worker::{Farewell, Input, LinkEvent, LinkId, Order};
 use alloc::boxed::Box;
 

@@ -45,6 +45,7 @@ impl Members {
             in_force: self.in_force(),
             counts: self.counts.clone(),
             runs_until: self.lease_ends().filter(|_| !is_forced),
+            promised: self.permit().map(|permit| permit.budget),
             kept: count(self.claim.kept()),
             pause: base.flag.pause().version,
             know: self.know(base),

@@ -177,7 +177,12 @@ fn what_is_paused_without_the_daemon_knowing_waits_for_the_next_one_as_long_as_t
 #[test]
 fn the_end_takes_no_longer_than_was_promised_before_the_times_were_changed() {
     let resource = lease_config(&["b", "c"], "", "stop_timeout 3").resources.remove(0);
-    let part = LeasePart { keep_until: Some(START + s(3)), promised: Some(s(1)), ..Cluster::part(None) };
+    let part = LeasePart {
+        keep_until: Some(START + s(3)),
+        promised: Some(crate::lease::Budget { span: s(1), kills: false }),
+        has_met: true,
+        ..Cluster::part(None)
+    };
     let mut cluster = Cluster::with_part(Role::Primary, resource, &[], part, Script { runs: true, ..Script::GOOD });
     cluster.wait(ms(500));
     assert_eq!(cluster.bench.state(), State::Run);
@@ -199,7 +204,7 @@ fn the_next_worker_goes_on_with_the_same_script_alone() {
     let waiting = |program: &str| Waiting {
         until,
         is_forced: false,
-        budget: ms(500),
+        budget: crate::lease::Budget { span: ms(500), kills: false },
         program: program.to_string(),
         counts: Default::default(),
     };
