@@ -12,7 +12,7 @@ use alloc::vec::Vec;
 
 use serde::{Deserialize, Serialize};
 
-use crate::config::Resource;
+use crate::config::{MAX_DURATION, Resource};
 use crate::lease::{Voters, with_drift};
 use crate::time::{Duration, Instant};
 use crate::wire::peer::Heard;
@@ -155,11 +155,12 @@ struct Other {
 }
 
 impl Other {
-    /// How long it is missed before it may be fenced: its lease may be that of an older configuration. Of two nodes it lasts longer than anybody
-    /// waits.
+    /// How long it is missed before it may be fenced: its lease may be that of another file. Of two nodes it goes first by that, while it holds it.
     fn limit(&self, settings: &Resource) -> Duration {
-        let asked = self.hold.saturating_sub(settings.last_budget());
-        with_drift(if is_pair(settings.nodes.len()) { settings.lease } else { settings.lease.max(asked) })
+        let ours = lease_with_fencing(settings) + settings.last_budget();
+        let is_holder = self.epoch.is_some() || !is_pair(settings.nodes.len());
+        let longer = if is_holder { self.hold.saturating_sub(ours) } else { Duration::ZERO };
+        with_drift(settings.lease + longer)
     }
 }
 
@@ -259,6 +260,13 @@ pub(crate) struct Fence {
 /// heartbeats apart.
 pub(crate) fn head_start(settings: &Resource) -> Duration {
     settings.fence_delay + settings.heartbeat_interval * STEP_BEATS
+}
+
+/// How long a lease lasts. Of two nodes the one that is left goes on while it has the other one fenced: that one cannot have the lease before this one is
+/// fenced, however long it lasts.
+pub(crate) fn lease_with_fencing(settings: &Resource) -> Duration {
+    let longest = MAX_DURATION.saturating_sub(settings.last_budget()).max(settings.lease);
+    if is_fenced_pair(settings) { (settings.lease + settings.fence_timeout).min(longest) } else { settings.lease }
 }
 
 /// There is no majority without the other node.

@@ -2,8 +2,8 @@
 //!
 //! Decides how long each thing takes at most, or about; never waits for anything.
 
-use crate::config::{MAX_DURATION, Resource};
-use crate::fence::{head_start, is_fenced_pair};
+use crate::config::Resource;
+use crate::fence::{head_start, is_fenced_pair, lease_with_fencing};
 use crate::lease::{Terms, with_drift};
 use crate::time::Duration;
 
@@ -19,13 +19,9 @@ const TURN_BEATS: u32 = 4;
 /// A single heartbeat may be late.
 const LEAST_SILENT_BEATS: u32 = 2;
 
-/// How long a lease of this resource lasts, and how long its end may take after that. Of two nodes the one that is left goes on while it has the other one
-/// fenced: that one cannot have the lease before this one is fenced, however long it lasts.
+/// How long a lease of this resource lasts, and how long its end may take after that.
 pub fn terms(resource: &Resource) -> Terms {
-    let (lease, stop) = (resource.lease, resource.last_budget());
-    let longest = MAX_DURATION.saturating_sub(stop).max(lease);
-    let lease = if is_fenced_pair(resource) { (lease + resource.fence_timeout).min(longest) } else { lease };
-    Terms { lease, stop, kills: resource.kill_timeout.is_some() }
+    Terms { lease: lease_with_fencing(resource), stop: resource.last_budget(), kills: resource.kill_timeout.is_some() }
 }
 
 /// How long after the last sign of a primary a watchdog makes complaint number `count`, counted from 1. Only the one that is enough has to come

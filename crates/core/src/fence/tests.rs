@@ -327,3 +327,15 @@ fn what_has_waited_while_this_process_stood_still_is_no_testimony_until_a_heartb
     }
     assert!(is_told(&fence, 10_000) && !is_told(&fence, 11_901), "and none is for ever");
 }
+
+#[test]
+fn of_two_nodes_the_holder_goes_first_also_when_its_file_has_a_longer_lease() {
+    let called = |longer: Duration, holds: bool| {
+        let mut node = Node::new(&["b"]);
+        node.fence.voted("b", 4, crate::timing::terms(&node.settings).hold() + longer);
+        node.fence.heard(node.now, "b", !holds);
+        node.wait(s(600))[0].0
+    };
+    assert_eq!(called(s(10), true) - called(s(0), true), with_drift(s(10)));
+    assert_eq!(called(s(10), false), called(s(0), false));
+}
