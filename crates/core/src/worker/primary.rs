@@ -46,8 +46,10 @@ pub(crate) struct Primary {
     runs_in_part: bool,
     /// With the lease: when what runs without it was told to stop, last.
     stopped_without: Option<Instant>,
-    /// Since when the script could not be asked, though the resource ran when it last answered.
-    unasked_since: Option<Instant>,
+    /// The first and the last time that the script could not be asked, though the resource ran when it last answered.
+    unasked: Option<(Instant, Instant)>,
+    /// Since when another node would start it.
+    standby_since: Option<Instant>,
     /// Since when the start waits for what other nodes say of themselves.
     waits_for_others: Option<Instant>,
     wait: Option<Wait>,
@@ -160,7 +162,8 @@ impl Primary {
         }
         // Without another node that would start it nothing is won.
         let has_standby = members.is_none_or(Members::has_standby);
-        if let Some(silence) = self.is_helpless(now, base).filter(|_| has_standby) {
+        self.standby_since = has_standby.then(|| self.standby_since.unwrap_or(now));
+        if let Some(silence) = self.is_helpless(now, base) {
             return Some(GiveUp::ScriptFails(silence));
         }
         self.stop_without_lease(now, base, members);
@@ -171,7 +174,9 @@ impl Primary {
     /// while this one holds the lease.
     fn is_helpless(&self, now: Instant, base: &Base) -> Option<Duration> {
         let patience = (base.heartbeat() * base.resource.attempts).max(MIN_SCRIPT_PATIENCE);
-        let silence = now.since(self.unasked_since?);
+        // A script that was missing everywhere may be back here, too, when another node has it again.
+        let (since, _) = self.unasked.filter(|(_, last)| self.standby_since.is_some_and(|standby| standby <= *last))?;
+        let silence = now.since(since);
         (self.originals.is_none() && !base.is_paused() && silence >= patience).then_some(silence)
     }
 
@@ -230,7 +235,7 @@ impl Primary {
 
     fn on_status(&mut self, base: &mut Base, answer: State) {
         let just_started = core::mem::take(&mut self.just_started);
-        self.unasked_since = None;
+        self.unasked = None;
         self.believed_running = answer == State::Run;
         if answer == State::Run {
             (base.attempts, self.tries_again_at, self.runs_in_part) = (0, None, false);
@@ -256,7 +261,7 @@ impl Primary {
     fn leave_alone(&mut self, now: Instant, base: &mut Base) {
         self.just_started = false;
         self.wants_start = false;
-        self.unasked_since.get_or_insert(now);
+        self.unasked = Some((self.unasked.map_or(now, |(since, _)| since), now));
         if base.state != State::Unknown {
             base.event(Event::LeftAlone);
             base.set_state(State::Unknown);

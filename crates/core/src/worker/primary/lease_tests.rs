@@ -176,10 +176,11 @@ fn a_script_that_cannot_be_started_is_no_reason_to_give_up_what_no_other_node_wo
     cluster.wait(s(2));
     without_script(&mut cluster, s(60));
     assert_eq!(cluster.bench.farewell, None);
-    // When it answers again, all is as before.
+    // When it answers again, all is as before: also when another node says first that it is back there.
+    cluster.peer("b").unfit.takeover = None;
     cluster.bench.script = Some(crate::testing::Script { runs: true, ..crate::testing::Script::GOOD });
     cluster.wait(s(2));
-    assert_eq!(cluster.bench.state(), State::Run);
+    assert_eq!((cluster.bench.state(), cluster.bench.farewell), (State::Run, None));
 }
 
 #[test]
