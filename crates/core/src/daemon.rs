@@ -35,6 +35,7 @@ pub(crate) mod pace;
 mod pass;
 mod pauses;
 mod reloads;
+mod renames;
 mod requests;
 mod resources;
 mod trunks;

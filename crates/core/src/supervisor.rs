@@ -134,10 +134,8 @@ enum Process {
 }
 
 impl Supervisor {
-    /// A resource in the role init.
-    pub(crate) fn new(cx: &mut Context<'_>, settings: Resource, me: &str, legacy: bool) -> Self {
-        let now = cx.now;
-        cx.out.push(Action::FindRecord(settings.name.clone()));
+    /// A resource in the role init. It gives no vote before [`vote_after`](Self::vote_after).
+    pub(crate) fn new(now: Instant, settings: Resource, me: &str, legacy: bool) -> Self {
         Self {
             peers: Peers::new(settings.own_name(me)),
             settings,

@@ -1,11 +1,12 @@
 //! A configuration is put into force, and what that changes.
 
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
 use super::{Action, Daemon, MAX_NAMES, Pass, PeerProtocol};
 use crate::config::{Config, Resource};
+use crate::daemon::renames::Leavers;
 use crate::daemon::resources::Resources;
 use crate::event::Event;
 use crate::pause::PauseRecord;
@@ -73,6 +74,8 @@ impl Daemon {
         }
         self.config = config;
         let old = self.resources.take();
+        let names: BTreeSet<&str> = wanted.iter().map(|settings| settings.name.as_str()).collect();
+        let leavers = Leavers::of(old.iter().filter(|old| !names.contains(old.settings().name.as_str())));
         let mut list = Vec::new();
         let mut old: BTreeMap<String, Supervisor> =
             old.into_iter().map(|supervisor| (supervisor.settings().name.clone(), supervisor)).collect();
@@ -96,8 +99,9 @@ impl Daemon {
                 None => {
                     changes.added.push(name);
                     let earlier = self.earlier.remove(&settings.name).unwrap_or_default();
-                    let legacy = self.peers == PeerProtocol::Legacy;
-                    let mut supervisor = Supervisor::new(&mut cx, settings, &self.config.node, legacy);
+                    let (legacy, follows) = (self.peers == PeerProtocol::Legacy, leavers.like(&settings));
+                    let mut supervisor = Supervisor::new(cx.now, settings, &self.config.node, legacy);
+                    supervisor.vote_after(&mut cx, follows.filter(|_| !legacy));
                     supervisor.set_room(&self.room);
                     supervisor.take_up(&mut cx, earlier);
                     supervisor
@@ -116,6 +120,7 @@ impl Daemon {
             list.push(supervisor);
         }
         self.resources = Resources::new(list);
+        self.mind_renames(pass);
         self.close_outdated_trunks(pass);
         // A name that is needed again later is looked up like a new one.
         let needed = self.names_to_resolve();
@@ -157,7 +162,8 @@ impl Daemon {
             let settings = Resource { name: record.resource.clone(), kill_timeout: None, ..like.clone() };
             let settings = record.runs.as_ref().map(|runs| runs.in_place_of(&settings)).unwrap_or(settings);
             let mut supervisor =
-                Supervisor::new(&mut cx, settings, &self.config.node, self.peers == PeerProtocol::Legacy);
+                Supervisor::new(cx.now, settings, &self.config.node, self.peers == PeerProtocol::Legacy);
+            supervisor.vote_after(&mut cx, None);
             supervisor.end_forgotten(&mut cx, record);
             list.push(supervisor);
         }

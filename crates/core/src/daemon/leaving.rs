@@ -59,7 +59,11 @@ impl Daemon {
 
     /// A resource that has left the configuration votes until nothing of it runs here.
     pub(super) fn forget_gone(&mut self, pass: &mut Pass<'_>) {
-        for mut gone in self.resources.settle() {
+        let gone = self.resources.settle();
+        if !gone.is_empty() && !self.stopping {
+            self.mind_renames(pass);
+        }
+        for mut gone in gone {
             let mut cx = Context { now: pass.now, common: &mut self.common, out: pass.out };
             gone.close_peers(&mut cx);
             if self.stopping && gone.is_left_to_itself() {

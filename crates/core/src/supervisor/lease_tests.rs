@@ -645,3 +645,22 @@ fn a_worker_whose_word_waits_to_be_read_is_not_killed_for_its_silence() {
         assert_eq!(bench.actions.iter().any(|action| matches!(action, Action::KillWorker(_))), !has_spoken);
     }
 }
+
+#[test]
+fn a_new_name_for_the_same_script_gets_no_vote_before_the_old_one_has_ended() {
+    let begins = |bench: &mut DaemonBench| bench.take().iter().any(|action| matches!(action, Action::FindRecord(_)));
+    for role in [Role::Primary, Role::Secondary] {
+        for (script, waits) in [("/r", true), ("/other", false)] {
+            let mut bench = of(role, "", "");
+            let old = bench.worker();
+            let mut config = lease_config(&["b", "c"], "", "");
+            (config.resources[0].name, config.resources[0].exec) = ("new".to_string(), script.into());
+            bench.reload(config);
+            assert_eq!(begins(&mut bench), !waits);
+            let why = bench.daemon.resources()[0].peers().why_no_vote(bench.now, true).unwrap();
+            assert_eq!(why.ends_with("has ended there, which is made of the same"), waits, "{why}");
+            bench.give(crate::daemon::Input::WorkerExited(old, WorkerExit::Farewell(Farewell::AsOrdered)));
+            assert_eq!(begins(&mut bench), waits);
+        }
+    }
+}

@@ -74,6 +74,11 @@ impl Supervisor {
         self.peers.voter().map(Voter::voters)
     }
 
+    /// It votes when this other resource has ended here; `None`: as soon as it knows what it has promised.
+    pub(crate) fn vote_after(&mut self, cx: &mut Context<'_>, old: Option<String>) {
+        self.peers.vote_after(cx, &self.settings, old);
+    }
+
     pub(crate) fn on_record_found(&mut self, cx: &mut Context<'_>, found: Result<Option<Record>, NotFound>) {
         // This node voted for itself, and the vote was not kept: its daemon and its worker may both have been killed while the resource ran.
         let may_run = |record: &Record| record.holder == self.peers.me() && !record.kept && !record.hold.is_zero();

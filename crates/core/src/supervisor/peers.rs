@@ -93,6 +93,8 @@ pub(crate) struct Peers {
     owed: Vec<Owed>,
     /// Records on their way to the disk, by their numbers.
     writing: Vec<(u64, Record)>,
+    /// It is not looked for before this resource has ended here, which this one may be by a new name.
+    follows: Option<String>,
     /// When to look for the record again.
     find_again: Option<Instant>,
     /// Voters that could not be written are not written again before this.

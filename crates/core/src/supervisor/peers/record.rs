@@ -19,6 +19,17 @@ use crate::timing::terms;
 const FIND_AGAIN: Duration = Duration::from_secs(1);
 
 impl Peers {
+    /// The resource that has to end here before this node votes.
+    pub(crate) fn follows(&self) -> Option<&str> {
+        self.follows.as_deref()
+    }
+
+    /// A voter without a record waits a whole hold from when it has looked for one: that outlasts all that was promised under the old name.
+    pub(crate) fn vote_after(&mut self, cx: &mut Context<'_>, settings: &Resource, old: Option<String>) {
+        cx.out.extend(old.is_none().then(|| Action::FindRecord(settings.name.clone())));
+        self.follows = old;
+    }
+
     /// What was found on disk from before the start.
     pub(crate) fn on_record_found(
         &mut self,

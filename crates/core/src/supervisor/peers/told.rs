@@ -27,6 +27,9 @@ impl Peers {
         if self.is_leaving {
             return Some(Refusal::Leaving.to_string());
         }
+        if let Some(old) = &self.follows {
+            return Some(alloc::format!("it waits until {old} has ended there, which is made of the same"));
+        }
         let Some(voter) = &self.voter else { return Some("it has not read yet what it has promised".to_string()) };
         if let Some(node) = self.may_still_be_paused(now) {
             return Some(alloc::format!(
