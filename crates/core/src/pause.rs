@@ -69,12 +69,14 @@ impl Pause {
         format!("{resource} is {self}; hastmonctl resume {resource} first")
     }
 
-    /// What follows where this node, `me`, keeps its vote for a `holder` that is not heard, and what to do.
-    pub(crate) fn holds_back(&self, resource: &str, me: &str, holder: &str) -> String {
+    /// What follows where this node, `me`, keeps its vote for a `holder` that is not heard, and what to do. `left`: it does not without end.
+    pub(crate) fn holds_back(&self, resource: &str, me: &str, holder: &str, left: Option<Duration>) -> String {
+        let timed = |left: Duration| format!(" for another {} s, as long as the pause was to last, or", left.as_secs());
+        let span = left.map_or(",".to_string(), timed);
         // A role is refused while it is paused.
         let first = if self.paused.is_some() { format!("hastmonctl resume {resource}, then ") } else { String::new() };
         format!(
-            "{me} keeps its vote for {holder}, until {holder} is back, gives it back or is fenced. While a majority does, no other node starts \
+            "{me} keeps its vote for {holder}{span} until {holder} is back, gives it back or is fenced. While a majority does, no other node starts \
              {resource}: if it does not run on {holder} any more, it stays down. Start hastmon on {holder}. If {holder} is off for good, make \
              sure that it is off, and type on the node that is to run {resource}: {first}hastmonctl role --force primary {resource}"
         )

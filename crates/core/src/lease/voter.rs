@@ -146,6 +146,8 @@ pub struct Bound<'a> {
     pub left: Duration,
     /// The vote is kept without end: it binds longer than that.
     pub kept: bool,
+    /// It is kept for a pause that was to end by itself, and binds for longer than its hold by that.
+    pub is_timed: bool,
     /// That node has renewed it: it holds the lease, and is no candidate.
     pub holds: bool,
 }
@@ -298,7 +300,8 @@ impl Voter {
         let vote = self.vote.as_ref().filter(|vote| vote.binds(now))?;
         let kept = vote.kept.as_ref().is_some_and(|kept| kept.until == FOR_EVER);
         let (ends, holds) = (if kept { vote.until } else { vote.ends() }, vote.is_renewed);
-        Some(Bound { holder: &vote.holder, epoch: vote.epoch, left: ends.since(now), kept, holds })
+        let is_timed = !kept && vote.kept.is_some() && ends > now + with_drift(vote.hold);
+        Some(Bound { holder: &vote.holder, epoch: vote.epoch, left: ends.since(now), kept, is_timed, holds })
     }
 
     /// The node that alone may have the vote for a moment more.

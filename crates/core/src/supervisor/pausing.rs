@@ -244,10 +244,13 @@ impl Supervisor {
         let (of, needed) = (self.settings.nodes.len(), self.settings.nodes.len() / 2 + 1);
         if !self.is_paused() {
             let is_complete = is_recorded && missing.is_empty();
-            let kept_for = self.peers.bound(now).filter(|bound| bound.kept).map(|bound| bound.holder);
-            let absent = kept_for.filter(|holder| missing.iter().any(|node| node == holder));
-            let next = absent.map_or(String::new(), |holder| {
-                alloc::format!(". {}", self.peers.pause().pause().holds_back(name, me, holder))
+            let kept = self.peers.bound(now).filter(|bound| bound.kept || bound.is_timed);
+            let absent = kept.filter(|bound| missing.iter().any(|node| *node == bound.holder));
+            let next = absent.map_or(String::new(), |Bound { holder, is_timed, left, .. }| {
+                alloc::format!(
+                    ". {}",
+                    self.peers.pause().pause().holds_back(name, me, holder, is_timed.then_some(left))
+                )
             });
             let next = self.fenced_after_pause(&missing).unwrap_or(next);
             return (is_complete || is_last)

@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 use super::Peers;
 use super::peer::{Peer, Word};
 use crate::config::Resource;
-use crate::lease::voter::Voter;
+use crate::lease::voter::{Bound, Voter};
 use crate::lease::{Refusal, with_drift};
 use crate::time::{Duration, Instant};
 use crate::types::{Role, State};
@@ -38,12 +38,20 @@ impl Peers {
                 self.me
             ));
         }
+        if let Some(bound) = self.outlasts_pause(now) {
+            return Some(alloc::format!("its vote is kept for {} for as long as a pause was to last", bound.holder));
+        }
         let bound = voter.bound(now).filter(|bound| bound.kept && bound.holder != self.me);
         let kept = bound.map(|bound| Refusal::Kept { holder: bound.holder.to_string() });
         // Who renews has the vote all the same, and for longer than that wait.
         let is_renewed = !self.pause.is_paused() && voter.bound(now).is_some_and(|bound| bound.holds);
         let why = voter.why_waits(now).filter(|_| !is_renewed).or(kept)?;
         Some(if without_time { why.without_time() } else { why }.to_string())
+    }
+
+    /// The vote is still kept for a pause that is over: its holder has not heard of that, or this node could not tell how long it was off.
+    pub(crate) fn outlasts_pause(&self, now: Instant) -> Option<Bound<'_>> {
+        self.bound(now).filter(|bound| bound.is_timed && bound.holder != self.me && !self.pause.is_paused())
     }
 
     /// Why a node that has called was not heard.

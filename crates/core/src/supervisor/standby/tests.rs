@@ -280,3 +280,19 @@ fn what_another_node_says_cannot_steer_a_terminal_or_fill_a_log() {
     assert_eq!((told.vote.as_deref(), told.takeover), (Some("a[2Jb"), None));
     assert_eq!(told.script.unwrap().len(), MAX_TOLD);
 }
+
+#[test]
+fn a_vote_that_is_kept_beyond_the_end_of_a_pause_is_told_with_the_way_out() {
+    let (mut bench, b) = healthy();
+    let ask = crate::lease::Ask { kept: true, kept_for: Some(s(3600)), ..DaemonBench::ask_of("b", Kind::Renew, 1) };
+    bench.beat(b, 3, State::Run, Some(ask));
+    bench.give(Input::Gone { conn: b, why: None });
+    bench.reports(State::Stopped, Some(lease(&["c"])));
+    let said = says(&bench);
+    assert!(
+        said.starts_with("cannot take over") && said.contains("a: its vote is kept for b for as long as a pause"),
+        "{said}"
+    );
+    let why = crate::told::explain::explain((bench.now, 0), &bench.daemon.resources()[0], None).why.join(" ");
+    assert!(why.contains("a keeps its vote for b for another 3640 s") && why.contains("role --force primary"), "{why}");
+}

@@ -92,6 +92,7 @@ impl Subject<'_> {
                 "{me} has {holder} turned off by the fence script first, and starts {name} as soon as that is done"
             );
         }
-        self.supervisor.pause_told(self.now).holds_back(self.name(), self.me(), holder)
+        let left = self.supervisor.peers().outlasts_pause(self.now).map(|bound| bound.left);
+        self.supervisor.pause_told(self.now).holds_back(self.name(), self.me(), holder, left)
     }
 }

@@ -41,11 +41,13 @@ impl Subject<'_> {
             Whereabouts::MayRun(holder) => holder,
         };
         match self.detail.bound.as_ref().filter(|(bound, _)| *bound == holder) {
-            Some(_) if self.detail.is_bound_kept => format!(
-                "{holder} may run {name}, and is not heard by {me}. It had the lease last{}. {}.",
-                if keeps_votes(self.supervisor.settings()) { "" } else { ", and was paused" },
-                self.holds_back(&holder)
-            ),
+            Some(_) if self.detail.is_bound_kept || self.supervisor.peers().outlasts_pause(self.now).is_some() => {
+                format!(
+                    "{holder} may run {name}, and is not heard by {me}. It had the lease last{}. {}.",
+                    if keeps_votes(self.supervisor.settings()) { "" } else { ", and was paused" },
+                    self.holds_back(&holder)
+                )
+            }
             Some((_, left)) if self.detail.is_bound_old => format!(
                 "{holder} may run {name}, and is not heard by {me} yet. Before its start {me} voted for {holder}, and waits to hear of it \
                  for another {:.1} s.",
