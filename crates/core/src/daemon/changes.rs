@@ -25,6 +25,8 @@ pub(super) struct Changes {
     stopped: Vec<String>,
     /// What runs here and is stopped and started anew.
     restarted: Vec<String>,
+    /// What runs here, and is not to by the file.
+    stays: Vec<String>,
     /// The directory in use, and the one in the file.
     statedir: Option<(String, String)>,
 }
@@ -38,7 +40,8 @@ impl core::fmt::Display for Changes {
         }
         write!(f, "{} as before", self.unchanged)?;
         // Whoever has only renamed a resource, or moved a script, may not expect it.
-        for (what, names) in [("Stops here", &self.stopped), ("Stops here and starts anew", &self.restarted)] {
+        let stays = ("Stays here until hastmonctl switchover moves it", &self.stays);
+        for (what, names) in [("Stops here", &self.stopped), ("Stops here and starts anew", &self.restarted), stays] {
             if !names.is_empty() {
                 write!(f, ". {what}: {}", some_of(names))?;
             }
@@ -94,6 +97,7 @@ impl Daemon {
                         (false, false) => changes.changed.push(name),
                     }
                     supervisor.reconfigure(&mut cx, settings);
+                    changes.stays.extend(supervisor.is_to_be_moved().then(|| supervisor.settings().name.clone()));
                     supervisor
                 }
                 None => {

@@ -664,3 +664,22 @@ fn a_new_name_for_the_same_script_gets_no_vote_before_the_old_one_has_ended() {
         }
     }
 }
+
+#[test]
+fn a_primary_that_the_file_makes_a_witness_asks_to_be_moved_also_after_a_restart() {
+    let config = || lease_config(&["b", "c"], "role_on_start watchdog", "");
+    let mut reloaded = of(Role::Primary, "", "");
+    reloaded.reload(config());
+    assert!(reloaded.told().iter().any(|event| event.to_string().contains("Stays here until hastmonctl switchover")));
+    let mut restarted = of(Role::Primary, "", "");
+    let (until, budget, program) = (restarted.now + s(3), TERMS.budget(), "/r".to_string());
+    let waiting = Waiting { until, is_forced: false, budget, program, counts: Default::default() };
+    let found = Found { waiting: [(RESOURCE.to_string(), waiting)].into(), ..Found::default() };
+    (restarted.daemon, restarted.actions) = Daemon::with_found(restarted.now, config(), PeerProtocol::Lease, 1, found);
+    for mut bench in [reloaded, restarted] {
+        let troubles = crate::told::status::detail(bench.now, &bench.daemon.resources()[0], None).troubles;
+        assert!(troubles.iter().any(|trouble| trouble.text.contains("keeps it until it is moved")), "{troubles:?}");
+        bench.worker_exits(WorkerExit::Farewell(Farewell::HandedOver("b".to_string())));
+        assert_eq!(bench.role(), Role::Watchdog);
+    }
+}

@@ -80,6 +80,7 @@ impl Supervisor {
         }
         self.set_role(cx, Role::Primary, RoleReason::RunsOn);
         self.previous = Role::Secondary;
+        self.is_to_follow_file = self.settings.role_on_start == Role::Watchdog;
         // It is on its way to nowhere.
         self.turn.end();
     }
@@ -218,10 +219,7 @@ impl Supervisor {
     /// it is moved, and no role changes during a pause.
     pub(super) fn follow_file(&mut self, cx: &mut Context<'_>) -> bool {
         let waits = self.is_paused() || self.switchover.is_some() || !self.is_settled();
-        if waits
-            || (self.role, self.settings.role_on_start) == (Role::Primary, Role::Watchdog)
-            || !core::mem::take(&mut self.is_to_follow_file)
-        {
+        if waits || self.is_to_be_moved() || !core::mem::take(&mut self.is_to_follow_file) {
             return false;
         }
         let role = match (self.role, self.settings.role_on_start) {
@@ -231,6 +229,11 @@ impl Supervisor {
         };
         self.set_role(cx, role, RoleReason::Start);
         true
+    }
+
+    /// It is primary, and the file has made a witness of it.
+    pub(crate) fn is_to_be_moved(&self) -> bool {
+        self.is_to_follow_file && (self.role, self.settings.role_on_start) == (Role::Primary, Role::Watchdog)
     }
 
     /// What is paused runs on as it is: another script would not find it.

@@ -120,6 +120,7 @@ pub(crate) fn explain(
     why.extend(worker_is.map(|what| format!("On {}: {what}.", subject.me())));
     let though = if subject.detail.runs_on.is_some() { "Though it runs, not" } else { "Not" };
     why.extend(subject.detail.around.iter().map(|around| format!("{though} all is well: {around}.")));
+    why.extend(crate::told::status::to_be_moved(supervisor).map(|move_it| capital(&move_it) + "."));
     why.extend(subject.silent());
     let mut change = match supervisor.role() {
         Role::Init => subject.change_init(),

@@ -222,6 +222,14 @@ fn not_fenced(supervisor: &Supervisor) -> Option<String> {
     Some(format!("{node} could not be turned off, and that is tried again (hastmonctl history --resource {name})"))
 }
 
+/// The file does not let this primary run it any more.
+pub(crate) fn to_be_moved(supervisor: &Supervisor) -> Option<String> {
+    let (name, me) = (&supervisor.settings().name, supervisor.peers().me());
+    let told =
+        || format!("by the file {me} is not to run it, and keeps it until it is moved: hastmonctl switchover {name}");
+    supervisor.is_to_be_moved().then(told)
+}
+
 /// What follows from a `stop` that has failed here.
 fn not_stopped(supervisor: &Supervisor) -> Option<String> {
     if supervisor.may_still_run() {
@@ -292,6 +300,7 @@ fn troubles(now: Instant, supervisor: &Supervisor, detail: &Detail, whereabouts:
     if detail.no_votes.is_some() {
         add(false, "this node gives no votes".to_string());
     }
+    to_be_moved(supervisor).into_iter().for_each(|move_it| add(false, move_it));
     if detail.is_forced {
         add(true, "forced by an operator".to_string());
     }
