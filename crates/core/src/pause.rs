@@ -163,6 +163,12 @@ impl Flag {
         &self.pause
     }
 
+    /// The value in words that stay true for as long as it lasts.
+    pub(crate) fn without_end(&self) -> Pause {
+        let paused = self.pause.paused.clone().map(|paused| Paused { left: None, ..paused });
+        Pause { paused, ..self.pause.clone() }
+    }
+
     /// The value as of now, for others.
     pub(crate) fn told(&self, now: Instant) -> Pause {
         let mut told = self.pause.clone();

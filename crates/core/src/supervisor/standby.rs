@@ -14,7 +14,7 @@ use crate::fitness::{BROKEN_SCRIPT, NOT_READY, Unfit};
 use crate::lease::Refusal;
 use crate::time::{Duration, Instant};
 use crate::timing;
-use crate::types::Role;
+use crate::types::{Role, State};
 use crate::worker::report::LeaseReport;
 
 /// How the reason begins why a node holds off that could not start it.
@@ -134,6 +134,11 @@ pub(crate) fn standby(now: Instant, supervisor: &Supervisor) -> Option<Standby> 
             settings.name
         )));
     }
+    if let Some(node) = kept_for_a_failed_stop(now, supervisor) {
+        return Some(Standby::Cannot(format!(
+            "stop has failed on {node}, which keeps the votes until it is stopped there"
+        )));
+    }
     if !supervisor.takes_over() {
         return Some(Standby::Cannot("auto_takeover is off, an operator has to".to_string()));
     }
@@ -145,6 +150,12 @@ pub(crate) fn standby(now: Instant, supervisor: &Supervisor) -> Option<Standby> 
     let other = settings.nodes.iter().find(|node| *node != me && is_fenced_pair(settings));
     let silent = other.and_then(|other| fence.silent_for(now, other)).filter(|silent| *silent >= settings.lease);
     Some(Standby::Takes(timing::takeover(settings).saturating_sub(silent.unwrap_or_default())))
+}
+
+/// A holder that is heard is not fenced, and gives nothing back that may still run.
+fn kept_for_a_failed_stop(now: Instant, supervisor: &Supervisor) -> Option<&str> {
+    let holder = supervisor.peers().bound(now).filter(|bound| bound.kept)?.holder;
+    matches!(supervisor.peers().state_on(holder), Some((_, State::Failed))).then_some(holder)
 }
 
 fn why_holds_off(now: Instant, supervisor: &Supervisor) -> String {

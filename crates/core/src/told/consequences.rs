@@ -82,7 +82,7 @@ pub fn consequences(resource: &Resource, nodes: &[Node]) -> Consequences {
              Add a third host that only votes (witness NAME ADDRESS), or a script that switches the other one off (fence PATH)."
         )),
         many if many % 2 == 0 => {
-            warnings.push(format!("{many} nodes stand no more failures than {}: {votes_left}.", many - 1));
+            warnings.push(format!("Of {many} nodes {votes_left} may fail, no more than of {}.", many - 1));
         }
         _ => {}
     }
@@ -219,7 +219,7 @@ mod tests {
         warns(&of(&["b", "c"], &[Primary, Primary, Watchdog], ""), "a and b are all primary");
         warns(
             &of(&["b", "c", "d"], &[Primary, Secondary, Watchdog, Watchdog], ""),
-            "4 nodes stand no more failures than 3: 1",
+            "Of 4 nodes 1 may fail, no more than of 3",
         );
         let five = of(&["b", "c", "d", "e"], &[Primary, Secondary, Secondary, Watchdog, Watchdog], "");
         assert_eq!((five.may_fail, five.warnings.len()), (2, 0));

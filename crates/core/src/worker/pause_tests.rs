@@ -340,3 +340,15 @@ fn a_node_more_does_not_end_a_lease_that_the_kept_votes_of_fewer_still_carry() {
     cluster.wait(s(100));
     assert_eq!((calls(&cluster, Hook::Stop), cluster.lease().voters), (0, 4));
 }
+
+#[test]
+fn what_a_start_waits_for_names_no_time_that_would_be_old_in_a_moment() {
+    let paused = crate::pause::Paused { by: "op".into(), since_unix_s: 0, left: Some(s(60)) };
+    let pause = crate::pause::Pause { version: 1, node: "b".into(), paused: Some(paused) };
+    let mut cluster = Cluster::new(Role::Primary, &["b", "c"], "", "");
+    cluster.wait(s(2));
+    cluster.order(Order::Pause(pause));
+    cluster.bench.script = Some(crate::testing::Script::GOOD);
+    cluster.wait(s(3));
+    assert_eq!(cluster.lease().waits.as_deref(), Some("paused by op on b since 1970-01-01 00:00:00 UTC"));
+}

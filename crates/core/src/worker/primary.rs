@@ -387,7 +387,7 @@ impl Primary {
             return MayStart::NotAsked;
         }
         let wait = match members {
-            _ if base.is_paused() => Some(base.flag.pause().to_string()),
+            _ if base.is_paused() => Some(base.flag.without_end().to_string()),
             None => self.originals.as_ref().and_then(|originals| originals.why_not_start(now, base)),
             Some(members) if !base.guardian.may_start(now) => Some(members.why_no_lease(None)),
             Some(members) => self.others_may_run(now, base, members),

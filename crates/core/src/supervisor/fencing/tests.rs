@@ -154,3 +154,12 @@ fn a_stop_that_works_only_later_frees_the_own_vote_of_one_of_two_hosts() {
         assert_eq!(bench.daemon.resources()[0].peers().bound(bench.now).is_some(), is_bound, "{state}");
     }
 }
+
+#[test]
+fn no_takeover_is_promised_while_the_other_host_cannot_stop_it() {
+    let mut bench = DaemonBench::bound_to_b("fence /off", s(4), true);
+    bench.peer("b", Role::Secondary, 100, State::Failed);
+    bench.reports(State::Stopped, Some(with_partner()));
+    let says = standby(bench.now, &bench.daemon.resources()[0]).unwrap().in_words();
+    assert!(says.starts_with("cannot take over: stop has failed on b"), "{says}");
+}

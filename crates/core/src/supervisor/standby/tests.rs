@@ -12,7 +12,6 @@ use crate::lease::Kind;
 use crate::supervisor::WorkerExit;
 use crate::testing::lease::{alone, lease_reaching as lease, report_of};
 use crate::testing::{DaemonBench, RESOURCE, s};
-use crate::types::State;
 use crate::wire::peer::Heard;
 use crate::wire::request::Request;
 use crate::worker::to_daemon::ToDaemon;

@@ -35,6 +35,9 @@ impl Subject<'_> {
                     self.reach()
                 );
             }
+            Whereabouts::Nowhere if self.supervisor.may_still_run() => {
+                return format!("No other node runs {name}, as far as {me} knows: no primary is connected to it.");
+            }
             Whereabouts::Nowhere => {
                 return format!("Nobody runs {name}, as far as {me} knows: no primary is connected to it.");
             }

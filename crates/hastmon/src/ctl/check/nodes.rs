@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use hastmon_core::lease::Voters;
 use hastmon_core::lease::change::{Change, ONE_BY_ONE};
 use hastmon_core::types::{Role, State};
-use hastmon_core::wire::detail::Detail;
+use hastmon_core::wire::detail::{Detail, NodeDetail};
 
 /// The setting by whose name nodes compare their lists.
 const NODES: &str = "nodes";
@@ -107,8 +107,11 @@ pub(super) fn reserve(resource: &str, may_fail: usize, detail: &Detail) -> Optio
         return None;
     }
     let lacking: Vec<String> = detail.lacking.iter().map(|(node, lacks)| format!("{node} {lacks}")).collect();
+    let may_run = |node: &NodeDetail| {
+        matches!((node.role, node.state), (Some(Role::Primary), Some(State::Unknown)) | (_, Some(State::Failed)))
+    };
     let what = match (&detail.runs_on, now) {
-        (None, _) if detail.is_unsure => {
+        (None, _) if detail.is_unsure || detail.nodes.iter().any(may_run) => {
             format!("it is not known here whether it runs (hastmonctl explain {resource})")
         }
         // A watchdog has that from the answers of the others.
@@ -128,7 +131,7 @@ pub(super) fn reserve(resource: &str, may_fail: usize, detail: &Detail) -> Optio
 #[cfg(test)]
 mod tests {
     use super::*;
-    use hastmon_core::wire::detail::{Difference, NodeDetail};
+    use hastmon_core::wire::detail::Difference;
 
     fn detail(connected: &[&str], silent: &[&str], others: &[&str]) -> Detail {
         let node = |role| move |name: &&str| NodeDetail { node: (*name).into(), role, ..NodeDetail::default() };
@@ -163,7 +166,9 @@ mod tests {
         assert_eq!(than_now(1, Some(0)), " when all of them work, and none now");
         detail.runs_on = None;
         assert!(reserve("web", 1, &detail).unwrap().starts_with("web: nobody runs it now"));
-        detail.is_unsure = true;
+        (detail.nodes[0].role, detail.nodes[0].state) = (Some(Role::Primary), Some(State::Unknown));
+        assert!(reserve("web", 1, &detail).unwrap().starts_with("web: it is not known here whether it runs"));
+        (detail.nodes[0].state, detail.is_unsure) = (None, true);
         assert!(reserve("web", 1, &detail).unwrap().starts_with("web: it is not known here whether it runs"));
         assert_eq!(than_now(1, None), " when all of them work", "nobody is there to ask");
     }
