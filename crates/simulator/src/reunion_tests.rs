@@ -58,3 +58,39 @@ fn connections_that_die_without_a_word_are_made_anew_in_time_though_a_handshake_
         assert!(world.has_run_for(anywhere + BEAT * 20) && reach(&world) == [3; 3], "seed {seed}");
     }
 }
+
+#[test]
+fn what_was_held_by_a_cut_arrives_before_what_was_sent_later() {
+    use crate::kernel::network::EndId;
+    use crate::kernel::{What, ids::Pid};
+    use hastmon_core::wire::nv::List;
+
+    for seed in 0..50 {
+        let nodes = [("a", Role::Init), ("b", Role::Init)].map(|(name, role)| Node::new(name, role));
+        let mut world = Cluster::new(&nodes).with_lease().build(seed, Detail::Story);
+        world.run_for(BEAT * 3);
+        let kernel = &mut world.kernel;
+        // No process reads or answers.
+        let carry = |kernel: &mut crate::kernel::Kernel, span: Duration| {
+            let until = kernel.now + span;
+            while let Some((at, what)) = kernel.agenda.next(until) {
+                kernel.now = at;
+                if let What::Packet { from, to, host, packet } = what {
+                    kernel.packet_arrives(from, to, host, packet);
+                }
+            }
+            kernel.now = until;
+        };
+        let near = kernel.connect(Pid(u64::MAX), HOSTS[0], &"tcp4://10.0.0.2".parse().unwrap());
+        carry(kernel, BEAT);
+        kernel.cut(HOSTS[0], HOSTS[1]);
+        kernel.send(near, List::new());
+        carry(kernel, BEAT);
+        kernel.slow_down(HOSTS[0], HOSTS[1], BEAT * 20);
+        kernel.send_v1(near, List::new());
+        kernel.heal(HOSTS[0], HOSTS[1]);
+        carry(kernel, BEAT * 30);
+        let first = kernel.take_message(EndId(near.0 + 1)).map(|(version, _)| version);
+        assert_eq!(first, Some(hastmon_core::wire::frame::Version::V0), "seed {seed}");
+    }
+}

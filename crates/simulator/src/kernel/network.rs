@@ -25,6 +25,8 @@ pub(crate) enum Packet {
     Data(Version, List),
     Fin,
     Reset,
+    /// What was held is sent again. What has come meanwhile stays behind it.
+    Resent,
 }
 
 #[derive(Debug)]
@@ -171,6 +173,11 @@ impl Kernel {
         if end.is_forgotten {
             return;
         }
+        if matches!(packet, Packet::Resent) {
+            return std::mem::take(&mut end.held)
+                .into_iter()
+                .for_each(|held| self.packet_arrives(from, to, host, held));
+        }
         let is_cut = self.cuts.contains(&(end.peer_host, host));
         if is_cut || !end.held.is_empty() || !power {
             end.held.push(packet);
@@ -213,6 +220,7 @@ impl Kernel {
                 end.closed = Some("connection reset or refused");
                 Happening::Closed(to)
             }
+            Packet::Resent => unreachable!("it is never held"),
         };
         if let Some(owner) = owner {
             self.soon(owner, news);
@@ -281,11 +289,7 @@ impl Kernel {
                 continue;
             }
             let again = now + self.rng.between(RESENT_WITHIN);
-            end.arrives = end.arrives.max(again);
-            for packet in end.held.drain(..) {
-                let what = What::Packet { from: end.peer, to: *id, host: end.host, packet };
-                self.agenda.add(end.arrives, what);
-            }
+            self.agenda.add(again, What::Packet { from: end.peer, to: *id, host: end.host, packet: Packet::Resent });
         }
     }
 }
