@@ -101,10 +101,10 @@ impl fmt::Display for Pause {
     }
 }
 
-/// Why a file that has `new` in the place of `old`, made of the same, is not put into force here while `old` is paused on another node.
+/// Why a file that has `new` in the place of `old`, made of the same, is not put into force here while votes for `old` are kept for another node.
 pub fn renamed_too_early(old: &str, new: &str, holder: &str) -> String {
     format!(
-        "{old} looks renamed to {new}, and is paused on {holder}, where it may still run: as {new} it would be started beside that. Next: put this file \
+        "{old} looks renamed to {new}, and may still run on {holder}, for which votes are kept: as {new} it would be started beside that. Next: put this file \
          into force on {holder} first (hastmonctl reload there, or start hastmon there), and wait until hastmonctl status there \
          does not show {old} any more. If {new} is another service, or {holder} is off for certain, \
          restart hastmon here in the place of the reload"

@@ -64,7 +64,7 @@ impl Daemon {
         })
     }
 
-    /// A resource that is paused has another name in this configuration, and it is too early for that.
+    /// A resource whose votes are kept has another name in this configuration, and it is too early for that.
     fn why_not_rename(&self, now: Instant, config: &Config) -> Option<String> {
         let is_removed = |old: &&Supervisor| !old.is_leaving() && config.resource(&old.settings().name).is_none();
         self.resources.iter().filter(is_removed).find_map(|old| {

@@ -661,6 +661,13 @@ fn a_new_name_for_the_same_script_gets_no_vote_before_the_old_one_has_ended() {
             assert_eq!(why.ends_with("has ended there, which is made of the same"), waits, "{why}");
             bench.give(crate::daemon::Input::WorkerExited(old, WorkerExit::Farewell(Farewell::AsOrdered)));
             assert_eq!(begins(&mut bench), waits);
+            let (holder, voters) = (String::new(), bench.daemon.resources()[0].settings().nodes.clone());
+            let voters = crate::lease::Voters::new(voters);
+            let old =
+                crate::lease::record::Record { holder, epoch: 3, hold: s(0), voters, kept: false, kept_for: None };
+            bench.give(crate::daemon::Input::RecordFound { resource: "new".to_string(), found: Ok(Some(old)) });
+            let why = bench.daemon.resources()[0].peers().why_no_vote(bench.now, true);
+            assert_eq!(why.is_some(), waits, "whatever record it finds");
         }
     }
 }
@@ -682,4 +689,13 @@ fn a_primary_that_the_file_makes_a_witness_asks_to_be_moved_also_after_a_restart
         bench.worker_exits(WorkerExit::Farewell(Farewell::HandedOver("b".to_string())));
         assert_eq!(bench.role(), Role::Watchdog);
     }
+}
+
+#[test]
+fn a_new_name_is_refused_while_votes_are_kept_for_a_holder_that_is_not_heard() {
+    let mut bench = DaemonBench::bound_to_b("fence /off", s(4), true);
+    let mut config = lease_config(&["b"], "", "fence /off");
+    config.resources[0].name = "new".to_string();
+    bench.reload(config);
+    assert!(bench.told().iter().any(|event| event.to_string().contains("may still run on b")), "{:?}", bench.told());
 }

@@ -24,9 +24,10 @@ impl Peers {
         self.follows.as_deref()
     }
 
-    /// A voter without a record waits a whole hold from when it has looked for one: that outlasts all that was promised under the old name.
+    /// A whole hold from then on outlasts all that was promised under the old name.
     pub(crate) fn vote_after(&mut self, cx: &mut Context<'_>, settings: &Resource, old: Option<String>) {
         cx.out.extend(old.is_none().then(|| Action::FindRecord(settings.name.clone())));
+        self.is_renamed |= old.is_some();
         self.follows = old;
     }
 
@@ -61,6 +62,11 @@ impl Peers {
                 Voter::without_record(cx.now, voters, hold)
             }
         });
+        // It may have had this name long ago.
+        self.voter
+            .iter_mut()
+            .filter(|_| self.is_renamed)
+            .for_each(|voter| voter.wait_a_hold(cx.now, terms(settings).hold()));
         if self.no_votes.take().is_some() {
             cx.event(settings, Event::VotesAgain);
         }

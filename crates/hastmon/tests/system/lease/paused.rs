@@ -165,7 +165,7 @@ fn what_is_paused_on_another_node_is_not_started_here_under_a_new_name() {
     let lab = paused();
     assert_eq!(lab.stop("a"), 0);
     lab.write_config(&lab.standard_config().replace("resource res {", "resource new {"));
-    let why = "res looks renamed to new, and is paused on a, where it may still run";
+    let why = "res looks renamed to new, and may still run on a, for which votes are kept";
     let (checked, refused) = (lab.ctl("b", &["check"]), lab.ctl("b", &["reload"]));
     assert!(checked.code != 0 && checked.stdout.contains(why), "{checked:?}");
     assert!(refused.code != 0 && refused.stderr.contains(why), "{refused:?}");
