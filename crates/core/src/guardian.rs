@@ -292,6 +292,8 @@ impl Guardian {
         }
         let is_stopped = match finished.hook {
             Hook::Stop | Hook::Kill if finished.outcome.is_success() && !tries.was_doubtful => true,
+            // It has said that it does not know it.
+            Hook::Kill if tries.was_doubtful && !finished.outcome.is_success() => false,
             Hook::Stop | Hook::Kill => {
                 self.in_haste = true;
                 let reason = if tries.was_doubtful { "kill has ended" } else { "stop has failed" };

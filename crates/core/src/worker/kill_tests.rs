@@ -171,7 +171,9 @@ fn is_ended_by(cluster: &mut Cluster, expected: &[(Hook, i32)]) {
 fn a_kill_timeout_that_a_reload_takes_away_counts_until_the_votes_are_given_for_the_longer_stop() {
     let is_known = [(Hook::Kill, 0), (Hook::Status, 1)];
     let is_ignored = [(Hook::Kill, 0), (Hook::Status, 0), (Hook::Stop, 0)];
-    for (is_renewed, expected) in [(false, &is_known[..]), (false, &is_ignored), (true, &[(Hook::Stop, 0)])] {
+    let is_refused = [(Hook::Kill, 64), (Hook::Stop, 0)];
+    let cases = [(false, &is_known[..]), (false, &is_ignored), (false, &is_refused), (true, &[(Hook::Stop, 0)])];
+    for (is_renewed, expected) in cases {
         let mut cluster = runs(KNOWS);
         let next = lease_config(&["b", "c"], "", KNOWS_NO_MORE).resources.remove(0);
         if !is_renewed {
