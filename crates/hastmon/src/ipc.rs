@@ -215,6 +215,11 @@ impl Channel {
         send_packet(self.socket.get_ref(), message, &[])
     }
 
+    /// Whether a message waits to be read, also one of which the runtime does not know yet.
+    pub(crate) fn has_unread(&self) -> bool {
+        rustix::io::ioctl_fionread(self.socket.get_ref()).is_ok_and(|bytes| bytes > 0)
+    }
+
     /// Waits for the next message; `None` when the other side is gone. Nothing is lost when this is cancelled.
     ///
     /// # Errors

@@ -416,7 +416,13 @@ async fn hear(title: &str, fork: &Fork, channel: &Channel, bells: &Bells) -> Opt
             // One that has closed its channel may have ended.
             biased;
             heard = channel.receive::<Vec<FromWorker>>() => heard,
-            () = bells.hear_out.notified() => return Some(Vec::new()),
+            () = bells.hear_out.notified() => {
+                if !channel.has_unread() {
+                    return Some(Vec::new());
+                }
+                bells.hear_out.notify_one();
+                channel.receive().await
+            }
             () = bells.kill.notified() => {
                 fork.kill();
                 continue;
