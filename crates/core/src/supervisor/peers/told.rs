@@ -51,7 +51,8 @@ impl Peers {
 
     /// The vote is still kept for a pause that is over: its holder has not heard of that, or this node could not tell how long it was off.
     pub(crate) fn outlasts_pause(&self, now: Instant) -> Option<Bound<'_>> {
-        self.bound(now).filter(|bound| bound.is_timed && bound.holder != self.me && !self.pause.is_paused())
+        let is_away = |holder: &str| holder != self.me && self.state_on(holder).is_none();
+        self.bound(now).filter(|bound| bound.is_timed && !self.pause.is_paused() && is_away(bound.holder))
     }
 
     /// Why a node that has called was not heard.

@@ -285,6 +285,7 @@ fn a_vote_that_is_kept_beyond_the_end_of_a_pause_is_told_with_the_way_out() {
     let (mut bench, b) = healthy();
     let ask = crate::lease::Ask { kept: true, kept_for: Some(s(3600)), ..DaemonBench::ask_of("b", Kind::Renew, 1) };
     bench.beat(b, 3, State::Run, Some(ask));
+    assert!(says(&bench).starts_with("would take over"), "it hears of the end in a moment");
     bench.give(Input::Gone { conn: b, why: None });
     bench.reports(State::Stopped, Some(lease(&["c"])));
     let said = says(&bench);
