@@ -693,8 +693,11 @@ fn a_primary_that_the_file_makes_a_witness_asks_to_be_moved_also_after_a_restart
 
 #[test]
 fn a_new_name_is_refused_while_votes_are_kept_for_a_holder_that_is_not_heard() {
-    let mut bench = DaemonBench::bound_to_b("fence /off", s(4), true);
-    let mut config = lease_config(&["b"], "", "fence /off");
+    let mut bench = of(Role::Secondary, "", "fence /off fence_required on");
+    let b = bench.peer("b", Role::Primary, 100, State::Run);
+    bench.beat(b, 2, State::Run, Some(DaemonBench::ask_of("b", Kind::Renew, 1)));
+    bench.give(crate::daemon::Input::Gone { conn: b, why: None });
+    let mut config = lease_config(&["b", "c"], "", "fence /off fence_required on");
     config.resources[0].name = "new".to_string();
     bench.reload(config);
     assert!(bench.told().iter().any(|event| event.to_string().contains("may still run on b")), "{:?}", bench.told());

@@ -33,9 +33,12 @@ impl Supervisor {
     /// The other node that may run it by votes that are kept, and so has to give up its name first: votes are counted by that name, and under another one it
     /// would get them anew.
     pub(crate) fn renames_first(&self, now: Instant) -> Option<&str> {
-        // One that is heard to run it ends it when nobody renews its lease. One that is not would have been fenced.
-        let is_unfenced =
-            |bound: &Bound<'_>| bound.kept && self.peers.runs_on_now(now, &self.settings) != Some(bound.holder);
+        // One that is heard to run it ends it when nobody renews its lease. One that is not would have been fenced; of two, the new name needs its vote.
+        let is_unfenced = |bound: &Bound<'_>| {
+            bound.kept
+                && !is_fenced_pair(&self.settings)
+                && self.peers.runs_on_now(now, &self.settings) != Some(bound.holder)
+        };
         let holder = self.peers.bound(now).filter(|bound| self.is_paused() || is_unfenced(bound))?.holder;
         // A daemon that has started there with the new file has stopped it, and gives no votes back.
         let has_stopped = self.lease_report().is_some_and(|lease| lease.is_refused_by(holder));
