@@ -14,7 +14,7 @@ pub(super) struct Latest {
     pub(super) is_started: bool,
     /// The node has so many resources that it may be late for their sake.
     pub(super) is_one_of_many: bool,
-    /// It is killed unless a word of it is on its way.
+    /// It is being heard out: it is killed unless a word of it is on its way.
     pub(super) is_doubted: bool,
     /// It is being killed: it takes a while to be gone.
     pub(super) is_killed: bool,

@@ -140,7 +140,7 @@ impl Supervisor {
             Some(_) if self.stands_by() => (self.worker_silence_limit() * STANDBY_TIMES).max(MIN_STANDBY_REPLACE),
             Some(_) => limit,
         };
-        (self.latest.heard, self.latest.replace_at, self.latest.is_doubted) = (now, now + limit, false);
+        (self.latest.heard, self.latest.replace_at) = (now, now + limit);
     }
 
     /// Tells of a silent worker, and replaces it when it is time.
