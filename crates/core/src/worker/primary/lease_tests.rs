@@ -178,6 +178,9 @@ fn a_script_that_cannot_be_started_is_no_reason_to_give_up_what_no_other_node_wo
     assert_eq!(cluster.bench.farewell, None);
     // When it answers again, all is as before: also when another node says first that it is back there.
     cluster.peer("b").unfit.takeover = None;
+    cluster.wait(s(1));
+    assert!(!cluster.told().iter().any(|event| matches!(event, Event::GivingUp(_))));
+    cluster.bench.ends(Hook::Status, 0);
     cluster.bench.script = Some(crate::testing::Script { runs: true, ..crate::testing::Script::GOOD });
     cluster.wait(s(2));
     assert_eq!((cluster.bench.state(), cluster.bench.farewell), (State::Run, None));
