@@ -34,8 +34,11 @@ impl Daemon {
             return;
         }
         let leavers = Leavers::of(self.resources.iter().filter(|old| old.is_leaving()));
-        let follows: Vec<_> = waiting.iter().map(|(at, new)| (*at, leavers.like(new.settings()))).collect();
-        for (at, old) in follows {
+        let news = |(at, new): (usize, &Supervisor)| {
+            let old = leavers.like(new.settings());
+            (old.as_deref() != new.peers().follows()).then_some((at, old))
+        };
+        for (at, old) in waiting.into_iter().filter_map(news).collect::<Vec<_>>() {
             self.on(pass, at, |new, cx| new.vote_after(cx, old));
         }
     }
