@@ -79,10 +79,11 @@ fn removed(file: &str, name: &str, renamed: Option<&Resource>) -> String {
         None => format!(
             "{what}, also while it is paused, and a node whose file still has it may start it then. If it is to run on here, put it back first"
         ),
-        // The others would stop to vote for the old name.
+        // The others would take it over by the old name, and it would be interrupted a second time.
         Some(new) => format!(
-            "{what}. {new} is new there and made of the same, so it looks renamed, and that interrupts it: call it {name} again, or, for a \
-             clean stop, type hastmonctl reload here first, and on the other nodes when hastmonctl status does not show {name} here any more"
+            "{what}. {new} is new there and made of the same, so it looks renamed, and that interrupts it: call it {name} again, or, so that it \
+             is interrupted only once, type hastmonctl pause {name} first, then hastmonctl reload here, and on the other nodes only when \
+             hastmonctl status does not show {name} here any more"
         ),
     }
 }
