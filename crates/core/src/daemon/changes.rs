@@ -124,7 +124,7 @@ impl Daemon {
             list.push(supervisor);
         }
         self.resources = Resources::new(list);
-        self.mind_renames(pass);
+        self.mind_renames(pass, &[]);
         self.close_outdated_trunks(pass);
         // A name that is needed again later is looked up like a new one.
         let needed = self.names_to_resolve();

@@ -61,7 +61,7 @@ impl Daemon {
     pub(super) fn forget_gone(&mut self, pass: &mut Pass<'_>) {
         let gone = self.resources.settle();
         if !gone.is_empty() && !self.stopping {
-            self.mind_renames(pass);
+            self.mind_renames(pass, &gone);
         }
         for mut gone in gone {
             let mut cx = Context { now: pass.now, common: &mut self.common, out: pass.out };

@@ -1,5 +1,5 @@
 //! A resource that comes with a reload while another one of the same script or parts leaves may be that one by a new name. Votes are counted by names, so
-//! it would be started beside the old one. Decides when this node begins to vote for it: when the old one has ended here, and with it its votes.
+//! it would be started beside the old one. Decides when this node begins to vote for it: when the old one has ended here, and the vote for it is free.
 
 use alloc::collections::BTreeMap;
 use alloc::string::{String, ToString};
@@ -26,20 +26,23 @@ impl Leavers {
 }
 
 impl Daemon {
-    /// Some have ended, or are in the file again.
-    pub(super) fn mind_renames(&mut self, pass: &mut Pass<'_>) {
-        let waits = |(_, new): &(usize, &Supervisor)| new.peers().follows().is_some();
-        let waiting: Vec<_> = self.resources.iter().enumerate().filter(waits).collect();
+    /// These have ended, or some are in the file again.
+    pub(super) fn mind_renames(&mut self, pass: &mut Pass<'_>, gone: &[Supervisor]) {
+        let waits = |at: &usize| self.resources.get(*at).is_some_and(|new| new.peers().follows().is_some());
+        let waiting: Vec<usize> = (0..self.resources.len()).filter(waits).collect();
         if waiting.is_empty() {
             return;
         }
         let leavers = Leavers::of(self.resources.iter().filter(|old| old.is_leaving()));
-        let news = |(at, new): (usize, &Supervisor)| {
+        for at in waiting {
+            let Some(new) = self.resources.prolong(at) else { continue };
+            let like = gone.iter().filter(|old| *old.program() == new.settings().exec);
+            let left = like.filter_map(|old| Some(old.peers().bound(pass.now)?.left)).max();
+            new.inherit_vote(left.map(|left| pass.now + left));
             let old = leavers.like(new.settings());
-            (old.as_deref() != new.peers().follows()).then_some((at, old))
-        };
-        for (at, old) in waiting.into_iter().filter_map(news).collect::<Vec<_>>() {
-            self.on(pass, at, |new, cx| new.vote_after(cx, old));
+            if old.as_deref() != new.peers().follows() {
+                self.on(pass, at, |new, cx| new.vote_after(cx, old));
+            }
         }
     }
 }

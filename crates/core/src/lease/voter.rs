@@ -220,9 +220,9 @@ impl Voter {
         Self { doubts: Some(doubts).filter(|doubts| doubts.epoch > 0), ..self }
     }
 
-    /// It may have promised something under another name of the resource, of which its record says nothing.
-    pub fn wait_a_hold(&mut self, now: Instant, hold: Duration) {
-        self.waits_until = self.waits_until.max(Some(now + with_drift(hold)));
+    /// It has promised something until then under another name of the resource, of which its record says nothing.
+    pub fn wait_until(&mut self, until: Instant) {
+        self.waits_until = self.waits_until.max(Some(until));
     }
 
     /// When the wait is over for what may have been promised before.

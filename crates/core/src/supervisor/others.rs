@@ -11,6 +11,7 @@ use crate::lease::record::{NotFound, Record};
 use crate::lease::voter::Voter;
 use crate::lease::{Ask, Refusal as NoVote, Release, Verdict, Voters};
 use crate::supervisor::peers::{Asker, Here, News, Peers};
+use crate::time::Instant;
 use crate::types::{Role, State};
 use crate::wire::peer::{Hello, Said};
 use crate::worker::order::Order;
@@ -77,6 +78,11 @@ impl Supervisor {
     /// It votes when this other resource has ended here; `None`: as soon as it knows what it has promised.
     pub(crate) fn vote_after(&mut self, cx: &mut Context<'_>, old: Option<String>) {
         self.peers.vote_after(cx, &self.settings, old);
+    }
+
+    /// What was promised for a resource that this one may be by a new name counts for this one.
+    pub(crate) fn inherit_vote(&mut self, until: Option<Instant>) {
+        self.peers.inherit_vote(until);
     }
 
     pub(crate) fn on_record_found(&mut self, cx: &mut Context<'_>, found: Result<Option<Record>, NotFound>) {

@@ -95,8 +95,8 @@ pub(crate) struct Peers {
     writing: Vec<(u64, Record)>,
     /// It is not looked for before this resource has ended here, which this one may be by a new name.
     follows: Option<String>,
-    /// It had to wait for that.
-    is_renamed: bool,
+    /// Until when the vote binds that was given for that.
+    old_vote_ends: Option<Instant>,
     /// When to look for the record again.
     find_again: Option<Instant>,
     /// Voters that could not be written are not written again before this.

@@ -7,6 +7,7 @@ use super::{Here, Owed, Peers};
 use crate::config::Resource;
 use crate::daemon::action::Action;
 use crate::event::Event;
+use crate::fence::is_pair;
 use crate::lease::record::{NotFound, Record};
 use crate::lease::rules::{Rule, is_off};
 use crate::lease::voter::Voter;
@@ -24,11 +25,15 @@ impl Peers {
         self.follows.as_deref()
     }
 
-    /// A whole hold from then on outlasts all that was promised under the old name.
+    /// `None`: it waits for none.
     pub(crate) fn vote_after(&mut self, cx: &mut Context<'_>, settings: &Resource, old: Option<String>) {
         cx.out.extend(old.is_none().then(|| Action::FindRecord(settings.name.clone())));
-        self.is_renamed |= old.is_some();
         self.follows = old;
+    }
+
+    /// A resource that this one may be by a new name has ended here, and the vote for it binds until then.
+    pub(crate) fn inherit_vote(&mut self, until: Option<Instant>) {
+        self.old_vote_ends = self.old_vote_ends.max(until);
     }
 
     /// What was found on disk from before the start.
@@ -62,11 +67,11 @@ impl Peers {
                 Voter::without_record(cx.now, voters, hold)
             }
         });
-        // It may have had this name long ago.
-        self.voter
-            .iter_mut()
-            .filter(|_| self.is_renamed)
-            .for_each(|voter| voter.wait_a_hold(cx.now, terms(settings).hold()));
+        // Of two nodes the holder has its own vote, too, and gives none for the new name while it runs the old one.
+        if let (Some(voter), Some(until), false) = (&mut self.voter, self.old_vote_ends, is_pair(settings.nodes.len()))
+        {
+            voter.wait_until(until);
+        }
         if self.no_votes.take().is_some() {
             cx.event(settings, Event::VotesAgain);
         }
