@@ -556,6 +556,13 @@ impl Fence {
         self.jobs.iter().find(|(_, job)| fails(job)).map(|(node, _)| node.as_str())
     }
 
+    /// By how much a node is waited for longer than the file here says.
+    pub(crate) fn waits_longer(&self, settings: &Resource, node: &str) -> Duration {
+        self.others
+            .get(node)
+            .map_or(Duration::ZERO, |other| other.limit(settings).saturating_sub(with_drift(settings.lease)))
+    }
+
     /// How long ago a node was heard that has been heard at all.
     pub(crate) fn silent_for(&self, now: Instant, node: &str) -> Option<Duration> {
         self.others.get(node).filter(|other| other.is_known).map(|other| now.since(other.answered))

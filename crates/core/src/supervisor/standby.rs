@@ -149,7 +149,8 @@ pub(crate) fn standby(now: Instant, supervisor: &Supervisor) -> Option<Standby> 
     let me = supervisor.peers().me();
     let other = settings.nodes.iter().find(|node| *node != me && is_fenced_pair(settings));
     let silent = other.and_then(|other| fence.silent_for(now, other)).filter(|silent| *silent >= settings.lease);
-    Some(Standby::Takes(timing::takeover(settings).saturating_sub(silent.unwrap_or_default())))
+    let longer = other.map_or(Duration::ZERO, |other| fence.waits_longer(settings, other));
+    Some(Standby::Takes((timing::takeover(settings) + longer).saturating_sub(silent.unwrap_or_default())))
 }
 
 /// A holder that is heard is not fenced, and gives nothing back that may still run.

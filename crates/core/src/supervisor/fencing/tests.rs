@@ -163,3 +163,17 @@ fn no_takeover_is_promised_while_the_other_host_cannot_stop_it() {
     let says = standby(bench.now, &bench.daemon.resources()[0]).unwrap().in_words();
     assert!(says.starts_with("cannot take over: stop has failed on b"), "{says}");
 }
+
+#[test]
+fn the_longer_times_of_the_other_host_are_in_what_a_standby_promises() {
+    let promised = |longer| {
+        let mut bench = DaemonBench::bound_to_b("fence /off", s(0), false);
+        let b = bench.peer("b", Role::Primary, 100, State::Run);
+        let hold = crate::timing::terms(bench.daemon.resources()[0].settings()).hold() + longer;
+        let ask = Ask { voters: with_partner().in_force[0].1, hold, ..DaemonBench::ask_of("b", Kind::Renew, 3) };
+        bench.beat(b, 2, State::Run, Some(ask));
+        bench.reports(State::Stopped, Some(with_partner()));
+        crate::told::status::detail(bench.now, &bench.daemon.resources()[0], None).standby.unwrap()
+    };
+    assert_eq!(promised(s(60)) - promised(s(0)), ms(60_600));
+}
