@@ -8,6 +8,7 @@ use crate::daemon::ids::WorkerId;
 use crate::event::{Event, GiveUp, RoleReason, WorkerNext};
 use crate::failures::Failure;
 use crate::hooks::SignalName;
+use crate::lease::FOR_EVER;
 use crate::started::Started;
 use crate::time::Duration;
 use crate::types::{Role, State};
@@ -246,6 +247,8 @@ impl Supervisor {
         // Nobody else stops what may run here, and another node may run it already.
         let may_run = self.told == Role::Primary || self.ends.must_stop;
         let pause = pause.min(if may_run { RESTART_PAUSE } else { LONGEST_RESTART_PAUSE });
-        self.worker = Process::Pausing(cx.now + pause);
+        // The voters wait for one `stop` from the end of the lease, and for no pause. Only workers that end again and again after that get one.
+        let due = self.lease_until.filter(|_| may_run && self.ends.at_once <= 1).unwrap_or(FOR_EVER);
+        self.worker = Process::Pausing((cx.now + pause).min(due.max(cx.now)));
     }
 }

@@ -626,6 +626,22 @@ fn the_worker_after_one_that_has_died_is_told_what_end_the_voters_were_promised(
 }
 
 #[test]
+fn the_pause_after_a_worker_that_has_died_at_once_ends_with_the_lease() {
+    let mut bench = of(Role::Primary, "", "");
+    bench.reports(State::Run, Some(LeaseReport { runs_until: Some(bench.now + ms(100)), ..held(&bench) }));
+    // The lease runs; it is over; workers keep dying.
+    for pause in [100, 0, 500].map(ms) {
+        bench.take();
+        let died = bench.now;
+        bench.worker_exits(WorkerExit::Signal(9));
+        while bench.started().is_empty() && bench.now < died + s(1) {
+            bench.wait(ms(10));
+        }
+        assert_eq!(bench.now.since(died), pause);
+    }
+}
+
+#[test]
 fn a_worker_whose_word_waits_to_be_read_is_not_killed_for_its_silence() {
     for has_spoken in [true, false] {
         let mut bench = of(Role::Primary, "", "");
