@@ -95,7 +95,9 @@ impl Supervisor {
             Role::Primary => self.lease_until.is_none() && !has_waited,
             Role::Init | Role::Watchdog => false,
         };
-        if is_unknown && matches!(&found, Ok(Some(record)) if may_run(record)) {
+        // One that cannot be read may say the same. It is looked for again and again, and what is started after the first look is started on purpose.
+        let may_run = found.as_ref().map_or(!self.peers.has_looked(), |record| record.as_ref().is_some_and(may_run));
+        if is_unknown && may_run {
             self.ends.must_stop = true;
             self.order(cx, Order::MustStop);
         }

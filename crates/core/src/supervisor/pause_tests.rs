@@ -227,23 +227,41 @@ fn what_a_primary_was_to_stop_before_the_pause_is_stopped_though_its_worker_is_k
     }
 }
 
+/// A daemon starts, and finds that it was a secondary during a pause.
+fn paused_secondary_starts() -> DaemonBench {
+    let config = lease_config(&["b", "c"], "", "");
+    let mut bench = DaemonBench::without_record(config.clone());
+    let pauses = Vec::from([found(pause_of(3, "b", true, None), Role::Secondary, false)]);
+    (bench.daemon, bench.actions) =
+        Daemon::with_found(bench.now, config, PeerProtocol::Lease, 1, Found { pauses, ..Found::default() });
+    bench
+}
+
+#[test]
+fn a_secondary_that_cannot_read_what_it_has_voted_for_stops_what_it_finds_during_a_pause_once() {
+    use crate::lease::record::NotFound;
+
+    for why in [NotFound::Unreadable, NotFound::Damaged] {
+        let mut bench = paused_secondary_starts();
+        bench.give(Input::RecordFound { resource: RESOURCE.to_string(), found: Err(why("bad disk".to_string())) });
+        assert!(bench.orders().contains(&Order::MustStop));
+    }
+    let mut bench = paused_secondary_starts();
+    for _ in 0..2 {
+        bench.take();
+        let found = Err(NotFound::Unreadable("bad disk".to_string()));
+        bench.give(Input::RecordFound { resource: RESOURCE.to_string(), found });
+    }
+    assert!(!bench.orders().contains(&Order::MustStop));
+}
+
 #[test]
 fn a_secondary_stops_what_its_node_had_voted_for_before_daemon_and_worker_were_killed() {
     // Its own vote, not kept; given back; kept; another node's.
     for (holder, hold, kept, stops) in
         [("a", s(6), false, true), ("a", s(0), false, false), ("a", s(6), true, false), ("b", s(6), false, false)]
     {
-        let config = lease_config(&["b", "c"], "", "");
-        let mut bench = DaemonBench::without_record(config.clone());
-        let record = found(pause_of(3, "b", true, None), Role::Secondary, false);
-        let (daemon, actions) = Daemon::with_found(
-            bench.now,
-            config,
-            PeerProtocol::Lease,
-            1,
-            Found { pauses: Vec::from([record]), ..Found::default() },
-        );
-        (bench.daemon, bench.actions) = (daemon, actions);
+        let mut bench = paused_secondary_starts();
         let voters = Voters::new(["a", "b", "c"].map(String::from));
         let vote = Record { holder: holder.to_string(), epoch: 2, hold, voters, kept, kept_for: None };
         bench.give(Input::RecordFound { resource: RESOURCE.to_string(), found: Ok(Some(vote)) });

@@ -36,6 +36,11 @@ impl Peers {
         self.old_vote_ends = self.old_vote_ends.max(until);
     }
 
+    /// The record was looked for before, in vain.
+    pub(crate) const fn has_looked(&self) -> bool {
+        self.no_votes.is_some()
+    }
+
     /// What was found on disk from before the start.
     pub(crate) fn on_record_found(
         &mut self,
