@@ -49,6 +49,8 @@ struct Heard {
 pub(crate) struct Fences {
     calls: BTreeMap<FenceId, Call>,
     heard: BTreeMap<(HostId, HostId), Heard>,
+    /// When the times in the file of a host were changed last, and its lease until then.
+    retimed: BTreeMap<HostId, (Time, Duration)>,
     /// Hosts that have asked for votes.
     stood: BTreeSet<HostId>,
     /// Who was fenced: when, by whom, whom.
@@ -93,6 +95,18 @@ impl Kernel {
     fn lease_of(&self, host: HostId) -> Duration {
         let lease = self.host(host).config.resources.first().map_or(Duration::ZERO, |resource| resource.lease);
         lease - lease / DRIFT_PARTS
+    }
+
+    /// The times in the file of a host are about to change.
+    pub(crate) fn note_retime(&mut self, host: HostId) {
+        self.fences.retimed.insert(host, (self.now, self.lease_of(host)));
+    }
+
+    /// What a witness has said by the times of a moment ago was true then.
+    fn lease_of_witness(&self, host: HostId) -> Duration {
+        let stale = self.host(host).config.resources[0].heartbeat_interval * STALE_BEATS;
+        let before = self.fences.retimed.get(&host).filter(|(at, _)| self.now - *at <= stale);
+        before.map_or(Duration::MAX, |(_, lease)| *lease).min(self.lease_of(host))
     }
 
     /// The fence script is called. `lease`, `voters`: as they are in force there; the file may have been changed and not read yet.
@@ -178,7 +192,7 @@ impl Kernel {
         let resource = &self.host(host).config.resources[0];
         let nodes: Vec<HostId> =
             (0..self.hosts.len()).map(HostId).filter(|at| voters.contains(&self.host(*at).name)).collect();
-        let lease_of = |by| if by == host { its_lease } else { self.lease_of(by) };
+        let lease_of = |by| if by == host { its_lease } else { self.lease_of_witness(by) };
         let misses = |by: &&HostId| {
             let heard = self.fences.heard.get(&(**by, target)).copied().unwrap_or_default();
             // A worker whose daemon was replaced may have heard it a little later than the one that decides.

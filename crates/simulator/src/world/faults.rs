@@ -120,6 +120,7 @@ impl World {
                 self.tell_daemon(host, Happening::Hangup);
             }
             Fault::Retime(host) => {
+                self.kernel.note_retime(host);
                 self.kernel.host_mut(host).change_times();
                 self.tell_daemon(host, Happening::Hangup);
             }
