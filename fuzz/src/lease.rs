@@ -170,6 +170,6 @@ fn grant(input: &mut Input<'_>) -> Grant {
     let until = START + span(input);
     let epoch = number(input);
     let mut setting = || span(input).min(Duration::from_secs(86_400));
-    let terms = Terms { lease: setting(), stop: setting(), kills: false };
+    let terms = Terms::with_stop(setting(), setting());
     Grant { epoch, until, terms }
 }

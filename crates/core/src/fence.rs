@@ -12,9 +12,11 @@ use alloc::vec::Vec;
 
 use serde::{Deserialize, Serialize};
 
-use crate::config::{MAX_DURATION, Resource};
+use crate::config::Resource;
 use crate::lease::{Voters, with_drift};
+use crate::pair::{STEP_BEATS, head_start, is_fenced_pair, is_pair};
 use crate::time::{Duration, Instant};
+use crate::timing::terms;
 use crate::wire::peer::Heard;
 
 pub(crate) mod missed;
@@ -23,8 +25,6 @@ pub(crate) mod rivals;
 pub use missed::Missed;
 use rivals::Rivals;
 
-/// Who would take over first fences first; each of the others waits for so many heartbeats more, and hears meanwhile that it is being done.
-const STEP_BEATS: u32 = 2;
 /// After a call that failed there is a pause, twice as long each time: what a switch that restarts takes, and no more lines in the log than are read.
 const FIRST_PAUSE: Duration = Duration::from_secs(5);
 const LONGEST_PAUSE: Duration = Duration::from_secs(60);
@@ -155,12 +155,15 @@ struct Other {
 }
 
 impl Other {
-    /// How long it is missed before it may be fenced: its lease may be that of another file. Of two nodes it goes first by that, while it holds it.
-    fn limit(&self, settings: &Resource) -> Duration {
-        let ours = lease_with_fencing(settings) + settings.last_budget();
+    /// By how much its times are longer than those of the file here. Of two nodes it goes first by that, while it holds the lease.
+    fn longer(&self, settings: &Resource) -> Duration {
         let is_holder = self.epoch.is_some() || !is_pair(settings.nodes.len());
-        let longer = if is_holder { self.hold.saturating_sub(ours) } else { Duration::ZERO };
-        with_drift(settings.lease + longer)
+        if is_holder { self.hold.saturating_sub(terms(settings).hold()) } else { Duration::ZERO }
+    }
+
+    /// How long it is missed before it may be fenced.
+    fn limit(&self, settings: &Resource) -> Duration {
+        with_drift(settings.lease + self.longer(settings))
     }
 }
 
@@ -254,40 +257,6 @@ pub(crate) struct Fence {
     jobs: BTreeMap<String, Job>,
     /// Why this host is the one that is cut off, as was found when the script was to be called last.
     pub(crate) cut_off: Option<String>,
-}
-
-/// By how much the holder goes first, where two nodes do not hear each other: the other one is off before its own turn comes. They notice it up to two
-/// heartbeats apart.
-pub(crate) fn head_start(settings: &Resource) -> Duration {
-    settings.fence_delay + settings.heartbeat_interval * STEP_BEATS
-}
-
-/// How long a lease lasts. Of two nodes the one that is left goes on while it has the other one fenced: that one cannot have the lease before this one is
-/// fenced, however long it lasts.
-pub(crate) fn lease_with_fencing(settings: &Resource) -> Duration {
-    let longest = MAX_DURATION.saturating_sub(settings.last_budget()).max(settings.lease);
-    if is_fenced_pair(settings) { (settings.lease + settings.fence_timeout).min(longest) } else { settings.lease }
-}
-
-/// There is no majority without the other node.
-pub(crate) fn is_pair(nodes: usize) -> bool {
-    nodes == 2
-}
-
-/// Two nodes are to become more.
-pub(crate) fn outgrows_pair(before: usize, next: usize) -> bool {
-    is_pair(before) && next > before
-}
-
-/// Two nodes, of which one can have the other turned off.
-pub(crate) fn is_fenced_pair(settings: &Resource) -> bool {
-    is_pair(settings.nodes.len()) && settings.fence.is_some()
-}
-
-/// A holder that is missing must be off before another node starts the resource: its votes are kept for it until then. Of two nodes that is so whatever the
-/// file says, as the one that is left cannot win otherwise.
-pub(crate) fn keeps_votes(settings: &Resource) -> bool {
-    settings.fence_required || is_fenced_pair(settings)
 }
 
 impl Fence {
@@ -558,9 +527,7 @@ impl Fence {
 
     /// By how much a node is waited for longer than the file here says.
     pub(crate) fn waits_longer(&self, settings: &Resource, node: &str) -> Duration {
-        self.others
-            .get(node)
-            .map_or(Duration::ZERO, |other| other.limit(settings).saturating_sub(with_drift(settings.lease)))
+        self.others.get(node).map_or(Duration::ZERO, |other| with_drift(other.longer(settings)))
     }
 
     /// How long ago a node was heard that has been heard at all.

@@ -22,6 +22,7 @@ pub mod link;
 pub mod names;
 mod originals;
 pub mod orphan;
+mod pair;
 pub mod pause;
 pub mod rate_limit;
 pub mod rest;

@@ -170,7 +170,7 @@ impl Assignment {
         };
         if let Some(left) = bequest.filter(|left| has_met && is_current(left.grant) && is_same(left)) {
             (part.grant, part.keep_until, part.promised) =
-                (Some(left.grant), Some(left.grant.until), Some(left.grant.terms.budget()));
+                (Some(left.grant), Some(left.grant.until), Some(left.grant.terms.budget));
         }
     }
 }
@@ -195,7 +195,7 @@ mod tests {
         assert!(inherits(START + s(2), terms, voters));
         assert!(!inherits(START, terms, voters), "of an older worker");
         assert!(!inherits(START + terms.lease * 2, terms, voters), "of another boot");
-        assert!(!inherits(START + s(2), Terms { stop: s(77), ..terms }, voters));
+        assert!(!inherits(START + s(2), Terms::with_stop(terms.lease, s(77)), voters));
         assert!(!inherits(START + s(2), terms, !voters));
     }
 }

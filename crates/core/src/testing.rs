@@ -25,6 +25,7 @@ use crate::worker::to_daemon::ToDaemon;
 use crate::worker::{Action, Assignment, Farewell, Input, LinkEvent, LinkId, Order, Report, Worker};
 
 pub(crate) mod lease;
+pub(crate) mod supervised;
 
 /// The remotes of node `a`, where every test runs: two that may be primary, ...
 pub(crate) const B: &str = "tcp4://10.0.0.2";

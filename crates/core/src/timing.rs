@@ -3,8 +3,8 @@
 //! Decides how long each thing takes at most, or about; never waits for anything.
 
 use crate::config::Resource;
-use crate::fence::{head_start, is_fenced_pair, lease_with_fencing};
-use crate::lease::{Terms, with_drift};
+use crate::lease::{Budget, Terms, with_drift};
+use crate::pair::{head_start, is_fenced_pair, lease_with_fencing};
 use crate::time::Duration;
 
 /// A renewal may be late by this part of a heartbeat, on a machine that has other things to do.
@@ -21,7 +21,10 @@ const LEAST_SILENT_BEATS: u32 = 2;
 
 /// How long a lease of this resource lasts, and how long its end may take after that.
 pub fn terms(resource: &Resource) -> Terms {
-    Terms { lease: lease_with_fencing(resource), stop: resource.last_budget(), kills: resource.kill_timeout.is_some() }
+    Terms {
+        lease: lease_with_fencing(resource),
+        budget: Budget { span: resource.last_budget(), kills: resource.kill_timeout.is_some() },
+    }
 }
 
 /// How long after the last sign of a primary a watchdog makes complaint number `count`, counted from 1. Only the one that is enough has to come

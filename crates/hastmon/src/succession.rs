@@ -149,8 +149,8 @@ pub(crate) fn read(lock: &Path) -> Option<Waiting> {
 
 /// Leaves the lease for the next worker. To be called while the lock is held.
 pub(crate) fn bequeath(lock: &Path, Bequest { grant: Grant { epoch, until, terms }, voters }: Bequest) {
-    let (until, lease, stop) = (until.as_nanos(), terms.lease.as_nanos(), terms.stop.as_nanos());
-    let line = format!("{LEAVES} {epoch} {until} {lease} {stop} {voters}{}\n", kind(terms.budget()));
+    let (until, lease, stop) = (until.as_nanos(), terms.lease.as_nanos(), terms.budget.span.as_nanos());
+    let line = format!("{LEAVES} {epoch} {until} {lease} {stop} {voters}{}\n", kind(terms.budget));
     let file = open_trusted(&beside(lock, "lease"), OFlags::WRONLY | OFlags::CREATE | OFlags::TRUNC);
     if let Err(error) = file.map_err(io::Error::from).and_then(|file| file.write_all_at(line.as_bytes(), 0)) {
         log::warn!("cannot leave the lease beside {}: {error}; the next worker asks for a new one", lock.display());
@@ -167,7 +167,8 @@ pub(crate) fn inherit(lock: &Path) -> Option<Bequest> {
     let mut number = || words.next()?.parse::<u64>().ok();
     let (epoch, until, lease, stop, voters) = (number()?, number()?, number()?, number()?, number()?);
     let kills = words.any(|word| word == KILLS);
-    let terms = Terms { lease: Duration::from_nanos(lease), stop: Duration::from_nanos(stop), kills };
+    let terms =
+        Terms { lease: Duration::from_nanos(lease), budget: Budget { span: Duration::from_nanos(stop), kills } };
     Some(Bequest { grant: Grant { epoch, until: Instant::from_nanos(until), terms }, voters })
 }
 
@@ -292,12 +293,15 @@ mod tests {
     fn a_lease_is_inherited_once_and_only_as_a_whole() {
         let dir = tempfile::tempdir().unwrap();
         let lock = dir.path().join("pid.web");
-        let terms = Terms { lease: Duration::from_secs(3), stop: Duration::from_millis(250), kills: true };
+        let terms =
+            Terms { lease: Duration::from_secs(3), budget: Budget { span: Duration::from_millis(250), kills: true } };
         let left = Bequest { grant: Grant { epoch: 7, until: Instant::from_nanos(99), terms }, voters: u64::MAX };
         bequeath(&lock, left);
         let text = fs::read_to_string(beside(&lock, "lease")).unwrap();
         assert_eq!(text, "hastmon leaves 1 7 99 3000000000 250000000 18446744073709551615 kill\n");
         assert_eq!([inherit(&lock), inherit(&lock)], [Some(left), None]);
+        fs::write(beside(&lock, "lease"), text.replace(" kill", "")).unwrap();
+        assert_eq!(inherit(&lock).unwrap().grant.terms, Terms::with_stop(terms.lease, terms.budget.span));
         for length in 0..text.len() {
             fs::write(beside(&lock, "lease"), &text[..length]).unwrap();
             assert_eq!(inherit(&lock), None);

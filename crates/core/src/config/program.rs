@@ -15,7 +15,7 @@ use super::problem::Problem;
 use super::words::quote;
 
 /// What starts, stops and looks at a resource.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Program {
     /// The path of a script.
     Script(String),
@@ -24,7 +24,7 @@ pub enum Program {
 }
 
 /// One thing that a resource is made of.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Part {
     /// An address that moves with the resource.
     Address {

@@ -79,11 +79,12 @@ impl Daemon {
         let old = self.resources.take();
         let names: BTreeSet<&str> = wanted.iter().map(|settings| settings.name.as_str()).collect();
         let leavers = Leavers::of(old.iter().filter(|old| !names.contains(old.settings().name.as_str())));
+        let before: Vec<_> = wanted.iter().map(|new| leavers.name_before(new).map(String::from)).collect();
         let mut list = Vec::new();
         let mut old: BTreeMap<String, Supervisor> =
             old.into_iter().map(|supervisor| (supervisor.settings().name.clone(), supervisor)).collect();
         let mut cx = Context { now: pass.now, common: &mut self.common, out: pass.out };
-        for mut settings in wanted {
+        for (mut settings, follows) in wanted.into_iter().zip(before) {
             let name = settings.name.clone();
             let supervisor = match old.remove(&name) {
                 Some(mut supervisor) => {
@@ -103,7 +104,7 @@ impl Daemon {
                 None => {
                     changes.added.push(name);
                     let earlier = self.earlier.remove(&settings.name).unwrap_or_default();
-                    let (legacy, follows) = (self.peers == PeerProtocol::Legacy, leavers.like(&settings));
+                    let legacy = self.peers == PeerProtocol::Legacy;
                     let mut supervisor = Supervisor::new(cx.now, settings, &self.config.node, legacy);
                     supervisor.vote_after(&mut cx, follows.filter(|_| !legacy));
                     supervisor.set_room(&self.room);

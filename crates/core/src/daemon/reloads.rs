@@ -4,12 +4,9 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
 use super::{Action, ConnId, Daemon, Pass, PeerProtocol, STOPPING};
-use crate::config::{Config, Resource};
+use crate::config::Config;
 use crate::event::Event;
 use crate::lease::Voters;
-use crate::pause::renamed_too_early;
-use crate::supervisor::Supervisor;
-use crate::time::Instant;
 use crate::wire::reply::ReloadReply;
 
 /// Callers that may wait for a reload to end. Administrators are few, and a file system that hangs must not use up the control socket.
@@ -61,16 +58,6 @@ impl Daemon {
             let (_, supervisor) = self.find(&new.name)?;
             let why = supervisor.why_not_change_nodes(&Voters::of(new))?;
             Some(alloc::format!("resource {}: {why}", new.name))
-        })
-    }
-
-    /// A resource whose votes are kept has another name in this configuration, and it is too early for that.
-    fn why_not_rename(&self, now: Instant, config: &Config) -> Option<String> {
-        let is_removed = |old: &&Supervisor| !old.is_leaving() && config.resource(&old.settings().name).is_none();
-        self.resources.iter().filter(is_removed).find_map(|old| {
-            let holder = old.renames_first(now)?;
-            let is_it = |new: &&Resource| new.exec == *old.program() && self.find(&new.name).is_none();
-            Some(renamed_too_early(&old.settings().name, &config.resources.iter().find(is_it)?.name, holder))
         })
     }
 

@@ -1,48 +1,70 @@
 //! A resource that comes with a reload while another one of the same script or parts leaves may be that one by a new name. Votes are counted by names, so
-//! it would be started beside the old one. Decides when this node begins to vote for it: when the old one has ended here, and the vote for it is free.
+//! it would be started beside the old one. Decides when such a reload is refused, and when this node begins to vote for the new name: when the old one has
+//! ended here, and the vote for it is free.
 
 use alloc::collections::BTreeMap;
-use alloc::string::{String, ToString};
+use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::Daemon;
 use super::pass::Pass;
-use crate::config::Resource;
+use crate::config::{Config, Program, Resource};
+use crate::pause::renamed_too_early;
 use crate::supervisor::Supervisor;
+use crate::time::Instant;
 
-/// The names of those that leave, by what they are made of.
+/// Those that leave, by what they are made of.
 #[derive(Debug)]
-pub(super) struct Leavers(BTreeMap<String, String>);
+pub(super) struct Leavers<'a>(BTreeMap<&'a Program, &'a Supervisor>);
 
-impl Leavers {
-    pub(super) fn of<'a>(leaving: impl Iterator<Item = &'a Supervisor>) -> Self {
-        Self(leaving.map(|old| (old.program().to_string(), old.settings().name.clone())).collect())
+impl<'a> Leavers<'a> {
+    pub(super) fn of(leaving: impl Iterator<Item = &'a Supervisor>) -> Self {
+        Self(leaving.map(|old| (old.program(), old)).collect())
     }
 
-    /// One that this may be by a new name.
-    pub(super) fn like(&self, new: &Resource) -> Option<String> {
-        self.0.get(&new.exec.to_string()).cloned()
+    fn like(&self, new: &Resource) -> Option<&'a Supervisor> {
+        self.0.get(&new.exec).copied()
+    }
+
+    /// The name of one that this may be by a new name.
+    pub(super) fn name_before(&self, new: &Resource) -> Option<&'a str> {
+        Some(&self.like(new)?.settings().name)
     }
 }
 
 impl Daemon {
+    /// A resource whose votes are kept has another name in this configuration, and it is too early for that.
+    pub(super) fn why_not_rename(&self, now: Instant, config: &Config) -> Option<String> {
+        let is_removed = |old: &&Supervisor| !old.is_leaving() && config.resource(&old.settings().name).is_none();
+        let kept = Leavers::of(self.resources.iter().filter(|old| old.renames_first(now).is_some()).filter(is_removed));
+        config.resources.iter().filter(|new| self.find(&new.name).is_none()).find_map(|new| {
+            let old = kept.like(new)?;
+            Some(renamed_too_early(&old.settings().name, &new.name, old.renames_first(now)?))
+        })
+    }
+
     /// These have ended, or some are in the file again.
     pub(super) fn mind_renames(&mut self, pass: &mut Pass<'_>, gone: &[Supervisor]) {
-        let waits = |at: &usize| self.resources.get(*at).is_some_and(|new| new.peers().follows().is_some());
-        let waiting: Vec<usize> = (0..self.resources.len()).filter(waits).collect();
-        if waiting.is_empty() {
+        let mut waiting =
+            self.resources.iter().enumerate().filter(|(_, new)| new.peers().follows().is_some()).peekable();
+        if waiting.peek().is_none() {
             return;
         }
         let leavers = Leavers::of(self.resources.iter().filter(|old| old.is_leaving()));
-        for at in waiting {
-            let Some(new) = self.resources.prolong(at) else { continue };
+        let next = waiting.map(|(at, new)| {
             let like = gone.iter().filter(|old| *old.program() == new.settings().exec);
             let left = like.filter_map(|old| Some(old.peers().bound(pass.now)?.left)).max();
-            new.inherit_vote(left.map(|left| pass.now + left));
-            let old = leavers.like(new.settings());
-            if old.as_deref() != new.peers().follows() {
+            let old = Some(leavers.name_before(new.settings())).filter(|old| *old != new.peers().follows());
+            (at, left, old.map(|old| old.map(String::from)))
+        });
+        for (at, left, old) in next.collect::<Vec<_>>() {
+            self.resources.prolong(at).into_iter().for_each(|new| new.inherit_vote(left.map(|left| pass.now + left)));
+            if let Some(old) = old {
                 self.on(pass, at, |new, cx| new.vote_after(cx, old));
             }
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -7,7 +7,7 @@ use alloc::string::String;
 
 use super::rules::{Rule, is_off};
 use super::{Ask, FOR_EVER, Grant, Kind, Refusal, Release, Terms, Verdict, Voters};
-use crate::fence::is_pair;
+use crate::pair::is_pair;
 use crate::time::{Duration, Instant};
 
 /// Nobody is asked for the epoch of a lease that is forced. It is so far above all that are known that no other node wins it meanwhile: scripts that lock
@@ -397,7 +397,7 @@ impl Claim {
     /// How long votes carry the lease that are asked for on these terms: `stop` has the time of those in force, the voters bind for as long as is
     /// asked now.
     fn carries(&self, asked: Terms) -> Duration {
-        self.terms.lease.min(asked.hold().saturating_sub(self.terms.stop))
+        self.terms.lease.min(asked.hold().saturating_sub(self.terms.budget.span))
     }
 
     /// The first question that is not to be kept is about to leave. Who hears it binds its vote for its whole hold from then on, and who does not

@@ -85,30 +85,28 @@ pub const FOR_EVER: Instant = Instant::from_nanos(u64::MAX);
 pub struct Terms {
     /// How long a primary goes on without hearing from a majority.
     pub lease: Duration,
-    /// How long `kill` may take after that, or `stop` where the script knows no `kill`.
-    pub stop: Duration,
-    /// That time is meant for `kill`.
-    pub kills: bool,
+    /// The end after that.
+    pub budget: Budget,
 }
 
 /// How a resource is ended when its lease is over. It goes with the lease from worker to worker: the voters wait no longer, whatever the file says by now.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Budget {
-    /// How long that may take.
+    /// How long `kill` may take, or `stop` where the script knows no `kill`.
     pub span: Duration,
     /// That time is meant for `kill`.
     pub kills: bool,
 }
 
 impl Terms {
-    /// What follows the lease.
-    pub const fn budget(&self) -> Budget {
-        Budget { span: self.stop, kills: self.kills }
+    /// With a script that knows no `kill`.
+    pub const fn with_stop(lease: Duration, span: Duration) -> Self {
+        Self { lease, budget: Budget { span, kills: false } }
     }
 
     /// How long a vote binds, by the holder's clock.
     pub const fn hold(&self) -> Duration {
-        self.lease.saturating_add(self.stop)
+        self.lease.saturating_add(self.budget.span)
     }
 }
 

@@ -7,7 +7,7 @@ use alloc::string::String;
 use super::record::Record;
 use super::rules::{Rule, is_off};
 use super::{Ask, FOR_EVER, Kind, Refusal, Release, Verdict, Voters, with_drift};
-use crate::fence::is_pair;
+use crate::pair::is_pair;
 use crate::time::{Duration, Instant};
 
 /// The vote of this node.

@@ -252,3 +252,6 @@ impl Supervisor {
         self.worker = Process::Pausing((cx.now + pause).min(due.max(cx.now)));
     }
 }
+
+#[cfg(test)]
+mod tests;

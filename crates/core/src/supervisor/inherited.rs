@@ -4,9 +4,9 @@
 use alloc::string::ToString;
 
 use super::{Context, Supervisor};
-use crate::fence::is_pair;
 use crate::lease::voter::Voter;
 use crate::lease::{Unasked, Voters};
+use crate::pair::is_pair;
 use crate::succession::Counted;
 use crate::time::Instant;
 use crate::types::Role;

@@ -188,3 +188,6 @@ impl Supervisor {
         cx.out.push(Action::KillWorker(id));
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -3,9 +3,9 @@
 use alloc::string::String;
 
 use crate::config::Resource;
-use crate::fence::is_pair;
 use crate::lease::counts::Counts;
 use crate::lease::{Ask, Budget, Grant, Voters};
+use crate::pair::is_pair;
 use crate::worker::report::LeaseReport;
 
 #[derive(Debug, Default)]

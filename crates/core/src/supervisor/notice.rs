@@ -6,7 +6,7 @@ use alloc::string::String;
 
 use super::{Context, Supervisor};
 use crate::event::{Event, RoleReason, StaysSecondary};
-use crate::fence::is_fenced_pair;
+use crate::pair::is_fenced_pair;
 use crate::time::{Duration, Instant};
 use crate::timing;
 use crate::types::Role;

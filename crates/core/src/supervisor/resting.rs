@@ -3,8 +3,8 @@
 use super::{Context, Rests, Supervisor, standby};
 use crate::config::Address;
 use crate::daemon::ids::ConnId;
-use crate::fence::is_fenced_pair;
 use crate::lease::Ask;
+use crate::pair::is_fenced_pair;
 use crate::rest::FIRST_CALL_BEATS;
 use crate::time::{Duration, Instant};
 use crate::types::{Role, State};

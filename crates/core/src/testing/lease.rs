@@ -112,7 +112,7 @@ impl Cluster {
     /// A primary for which epoch 5 was won, for this long.
     pub(crate) fn granted(left: Duration, up: &[&str]) -> Self {
         let resource = lease_config(&["b", "c"], "", "").resources.remove(0);
-        let grant = Grant { epoch: 5, until: START + left, terms: Terms { lease: s(3), stop: s(1), kills: false } };
+        let grant = Grant { epoch: 5, until: START + left, terms: Terms::with_stop(s(3), s(1)) };
         Self::with_grant(Role::Primary, resource, up, Some(grant))
     }
 

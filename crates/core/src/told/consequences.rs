@@ -6,8 +6,8 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use crate::config::Resource;
-use crate::fence::is_fenced_pair;
 use crate::lease::Voters;
+use crate::pair::is_fenced_pair;
 use crate::rest::REST_BEATS;
 use crate::succession::patience;
 use crate::supervisor::peers::SILENT_BEATS;

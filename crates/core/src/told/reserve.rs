@@ -5,8 +5,8 @@ use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
-use crate::fence::{is_fenced_pair, is_pair, keeps_votes};
 use crate::lease::Refusal;
+use crate::pair::{is_fenced_pair, is_pair, keeps_votes};
 use crate::supervisor::Supervisor;
 use crate::supervisor::standby::{self, Standby};
 use crate::time::Instant;

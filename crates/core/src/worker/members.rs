@@ -10,12 +10,12 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
 use crate::config::{Address, Resource};
-use crate::fence::{is_pair, outgrows_pair};
 use crate::hooks::Hook;
 use crate::lease::claim::Claim;
 use crate::lease::counts::Counts;
 use crate::lease::rules::{Rule, is_off};
 use crate::lease::{Ask, Budget, GivenBack, Grant, Refusal, Release, Unasked, Voters};
+use crate::pair::{is_pair, outgrows_pair};
 use crate::rest::REST_BEATS;
 use crate::time::{Instant, next_beat};
 use crate::timing::terms;

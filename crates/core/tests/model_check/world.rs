@@ -40,12 +40,9 @@ const fn units(units: u64) -> Duration {
     Duration::from_nanos(units * SLOW)
 }
 
-const TERMS: Terms = Terms { lease: units(160), stop: units(140), kills: false };
+const TERMS: Terms = Terms::with_stop(units(160), units(140));
 /// After a reload: a shorter lease with a longer stop, or the other way round.
-const OTHER_TERMS: [Terms; 2] = [
-    Terms { lease: units(10), stop: units(290), kills: false },
-    Terms { lease: units(310), stop: units(10), kills: false },
-];
+const OTHER_TERMS: [Terms; 2] = [Terms::with_stop(units(10), units(290)), Terms::with_stop(units(310), units(10))];
 
 /// How much may happen.
 #[derive(Clone, Copy, Debug)]
@@ -216,7 +213,7 @@ impl World {
     fn stopped_at(&self, node: usize, flaw: Option<Flaw>) -> Option<Instant> {
         let claim = &self.nodes[node].claim;
         let slack = Duration::from_nanos(self.nodes[node].slack * self.speeds[node]);
-        Some(claim.until()? + slack + Flaw::stop_budget(flaw, claim.terms().stop))
+        Some(claim.until()? + slack + Flaw::stop_budget(flaw, claim.terms().budget.span))
     }
 
     pub(crate) fn runs(&self, node: usize, flaw: Option<Flaw>) -> bool {

@@ -73,7 +73,7 @@ fn report(bench: &mut DaemonBench, name: &str, state: State, attempts: u32) {
 
 /// The lease is won, and the primary's worker begins to start the resource.
 fn wins(bench: &mut DaemonBench, name: &str) {
-    let terms = Terms { lease: s(3), stop: s(1), kills: false };
+    let terms = Terms::with_stop(s(3), s(1));
     let id = worker(bench, name);
     bench.give(Input::Worker(id, ToDaemon::Won(Grant { epoch: 1, until: bench.now + s(3), terms })));
     assert_eq!(of(bench, name).role(), Role::Primary);

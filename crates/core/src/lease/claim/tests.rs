@@ -4,7 +4,7 @@ use super::*;
 use crate::testing::{ms, s};
 use alloc::string::ToString;
 
-const TERMS: Terms = Terms { lease: Duration::from_secs(3), stop: Duration::from_secs(1), kills: false };
+const TERMS: Terms = Terms::with_stop(Duration::from_secs(3), Duration::from_secs(1));
 
 fn at(ms: u64) -> Instant {
     Instant::from_nanos(ms * 1_000_000)
@@ -198,7 +198,7 @@ fn a_stale_refusal_makes_the_holder_ask_for_a_higher_epoch() {
 #[test]
 fn votes_for_a_higher_epoch_do_not_carry_the_present_one() {
     let mut claim = holder();
-    let terms = Terms { lease: s(3), stop: ms(100), kills: false };
+    let terms = Terms::with_stop(s(3), ms(100));
     claim.reconfigure(nodes("a b c"), terms);
     let raise = claim.renew(at(1000)).unwrap();
     assert_eq!((raise.kind, raise.epoch, raise.hold), (Kind::Vote, 2, ms(3100)));
@@ -210,7 +210,7 @@ fn votes_for_a_higher_epoch_do_not_carry_the_present_one() {
 #[test]
 fn votes_for_the_present_epoch_do_not_win_a_higher_one() {
     let mut claim = holder();
-    claim.reconfigure(nodes("a b c"), Terms { lease: s(1), stop: s(9), kills: false });
+    claim.reconfigure(nodes("a b c"), Terms::with_stop(s(1), s(9)));
     let raise = claim.renew(at(100)).unwrap();
     claim.on_verdict(at(101), "a", &granted(&raise));
     assert_eq!((claim.epoch(), claim.terms()), (Some(1), TERMS));
@@ -219,7 +219,7 @@ fn votes_for_the_present_epoch_do_not_win_a_higher_one() {
 #[test]
 fn new_terms_are_in_force_with_a_new_epoch_and_not_before() {
     let mut claim = holder();
-    let terms = Terms { lease: s(1), stop: s(9), kills: false };
+    let terms = Terms::with_stop(s(1), s(9));
     claim.reconfigure(nodes("a b c"), terms);
     let raise = claim.renew(at(1000)).unwrap();
     claim.on_verdict(at(1001), "a", &granted(&raise));
@@ -232,7 +232,7 @@ fn new_terms_are_in_force_with_a_new_epoch_and_not_before() {
 fn terms_that_change_during_a_candidacy_are_asked_for_after_it() {
     let mut claim = claim();
     let ask = stand(&mut claim, at(0));
-    let terms = Terms { lease: s(3), stop: s(9), kills: false };
+    let terms = Terms::with_stop(s(3), s(9));
     claim.reconfigure(nodes("a b c"), terms);
     claim.on_verdict(at(1), "a", &granted(&ask));
     assert_eq!(claim.on_verdict(at(1), "b", &granted(&ask)), Outcome::Won);
@@ -441,7 +441,7 @@ fn after_the_pause_the_lease_counts_from_before_the_first_question_that_is_not_k
 #[test]
 fn a_shorter_hold_that_is_asked_for_at_the_end_of_a_pause_carries_a_shorter_lease() {
     let mut claim = kept_holder();
-    claim.reconfigure(nodes("a b c"), Terms { lease: s(1), stop: ms(500), kills: false });
+    claim.reconfigure(nodes("a b c"), Terms::with_stop(s(1), ms(500)));
     claim.keep(false, None);
     let ask = claim.renew(at(100_000)).unwrap();
     assert_eq!((ask.kind, ask.hold), (Kind::Vote, ms(1500)));

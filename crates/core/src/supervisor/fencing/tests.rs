@@ -100,7 +100,7 @@ fn the_silence_of_a_standby_counts_from_when_the_first_worker_listens() {
     let listens = bench.now;
     calls_again(&mut bench);
     let settings = bench.daemon.resources()[0].settings();
-    assert!(bench.now.since(listens) >= settings.lease + crate::fence::head_start(settings));
+    assert!(bench.now.since(listens) >= settings.lease + crate::pair::head_start(settings));
 }
 
 #[test]

@@ -141,7 +141,7 @@ fn a_target_that_gives_up_gives_the_resource_back() {
         crate::lease::Release { node: "b".to_string(), epoch: 2, successor: None, reserve: s(2), was_held: true };
     bench.said(b, &Said::Release(release));
     assert!(bench.is_told_to_stand(), "{:?}", bench.orders());
-    let terms = crate::lease::Terms { lease: s(3), stop: s(1), kills: false };
+    let terms = crate::lease::Terms::with_stop(s(3), s(1));
     let grant = crate::lease::Grant { epoch: 3, until: bench.now + s(3), terms };
     let id = bench.worker();
     bench.give(Input::Worker(id, ToDaemon::Won(grant)));
@@ -251,7 +251,7 @@ fn won_from_b(bench: &mut DaemonBench, b: ConnId) {
     bench.wait(ms(500));
     bench.said(b, &release_of_b(1));
     bench.wait(ms(500));
-    let terms = crate::lease::Terms { lease: s(3), stop: s(1), kills: false };
+    let terms = crate::lease::Terms::with_stop(s(3), s(1));
     let grant = crate::lease::Grant { epoch: 2, until: bench.now + s(3), terms };
     let id = bench.worker();
     bench.give(Input::Worker(id, ToDaemon::Won(grant)));

@@ -5,7 +5,7 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
 use super::Subject;
-use crate::fence::keeps_votes;
+use crate::pair::keeps_votes;
 use crate::supervisor::standby::{Standby, standby};
 use crate::told::whereabouts::{Whereabouts, whereabouts};
 use crate::wire::detail::Detail;

@@ -5,7 +5,7 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
 use super::{Subject, capital};
-use crate::fence::is_fenced_pair;
+use crate::pair::is_fenced_pair;
 use crate::told::reserve::{self, Lack, Lacking};
 use crate::wire::detail::Protection;
 

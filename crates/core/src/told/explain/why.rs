@@ -5,7 +5,7 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
 use super::Subject;
-use crate::fence::keeps_votes;
+use crate::pair::keeps_votes;
 use crate::rest::REST_BEATS;
 use crate::told::whereabouts::{Whereabouts, whereabouts};
 use crate::types::{Role, State};

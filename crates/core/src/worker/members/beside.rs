@@ -4,7 +4,7 @@
 use super::Members;
 use super::member::{Link, Member};
 use crate::config::Address;
-use crate::fence::is_fenced_pair;
+use crate::pair::is_fenced_pair;
 use crate::time::{Duration, Instant};
 use crate::worker::base::Base;
 

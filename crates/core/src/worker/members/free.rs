@@ -7,7 +7,7 @@
 use alloc::vec::Vec;
 
 use super::{Candidacy, Member, Members};
-use crate::fence::is_pair;
+use crate::pair::is_pair;
 use crate::time::{Duration, Instant};
 use crate::types::{Role, State};
 use crate::wire::peer::{Heard, Said};

@@ -48,7 +48,7 @@ impl Members {
     /// What the votes come to, for the guardian.
     pub(crate) fn permit(&self) -> Option<Permit> {
         let epoch = self.claim.epoch().filter(|_| self.role == Role::Primary);
-        let budget = self.promised.filter(|_| epoch.is_none()).unwrap_or(self.claim.terms().budget());
+        let budget = self.promised.filter(|_| epoch.is_none()).unwrap_or(self.claim.terms().budget);
         Some(Permit { epoch, until: self.lease_ends()?, budget })
     }
 
