@@ -249,6 +249,10 @@ pub(crate) const fn is_of(family: Family, ip: &IpAddr) -> bool {
     }
 }
 
+/// The largest segment, both ways: with its headers it is the 1280 bytes that every network with IPv6 carries, and every usual tunnel. Heartbeats are
+/// small, so a network that loses large packets without a word would show only with the first message of a new primary, at a failover.
+const SEGMENT_BYTES: u32 = 1220;
+
 /// Opens connections to other nodes.
 #[derive(Clone, Debug)]
 pub(crate) struct Dialer {
@@ -298,6 +302,8 @@ impl Dialer {
             // Behind a translator of addresses it is none of this host.
             let _ = socket.bind(SocketAddr::new(known, 0));
         }
+        // Not every system takes it.
+        let _ = socket2::SockRef::from(&socket).set_tcp_mss(SEGMENT_BYTES);
         let stream = socket.connect(address).await?;
         suit(&stream)?;
         Ok(stream)

@@ -171,6 +171,14 @@ impl Hosts {
         ip(&["-n", &self.namespace("bridge"), "link", "set", &format!("to-{node}0"), "down"]);
     }
 
+    /// The switch loses packets of more bytes than these, and tells nobody. Each segment leaves its host as a packet of its own, as on a wire.
+    pub(crate) fn lose_larger_than(&self, bytes: u16) {
+        for (node, _) in &self.addresses {
+            ip(&["-n", &self.namespace(node), "link", "set", "eth0", "gso_max_segs", "1"]);
+            self.iptables(node, &["-I", "INPUT", "-m", "length", "--length", &format!("{}:", bytes + 1), "-j", "DROP"]);
+        }
+    }
+
     /// All links work again.
     pub(crate) fn heal(&self) {
         for (node, _) in &self.addresses {

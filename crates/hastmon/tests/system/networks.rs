@@ -1,4 +1,4 @@
-//! Two networks between the nodes: while one of them works, the loss of the other costs nothing.
+//! Two networks between the nodes: while one of them works, the loss of the other costs nothing. And one that carries small packets alone.
 
 use serde_json::Value;
 
@@ -180,4 +180,18 @@ fn a_name_in_one_network_and_an_address_in_the_other_are_as_good_as_two_addresse
         0
     );
     stays(LONG_ENOUGH, "it runs on", || lab.running("a") == 1);
+}
+
+/// As a tunnel does whose ends are not told.
+#[test]
+fn a_network_that_loses_large_packets_carries_a_failover() {
+    let Some(lab) = Plan::new(&NODES).lease().hosts() else { return };
+    lab.hosts().lose_larger_than(1280);
+    lab.write_config(&config(&lab, "1s", false));
+    lab.start_all();
+    lab.wait_runs("a");
+    wait_well(&lab);
+    lab.hosts().isolate("a");
+    lab.wait_runs("b");
+    stays(LONG_ENOUGH, "it runs on b", || lab.running("b") == 1);
 }
