@@ -64,13 +64,13 @@ impl<'a> Cluster<'a> {
         let port = self.me.address.port;
         // At [::] it hears both.
         let is_v6 = |way: &Address| way.family == Family::Tcp6 || matches!(way.host, Host::Ip(IpAddr::V6(_)));
-        let is_v6 = self.me.address.ways().any(is_v6);
-        let (scheme, all, ip) = if is_v6 {
-            ("tcp6", "[::]", IpAddr::V6(Ipv6Addr::UNSPECIFIED))
-        } else {
-            ("tcp4", "0.0.0.0", IpAddr::V4(Ipv4Addr::UNSPECIFIED))
+        // What a name stands for may change at any time.
+        let is_open = |way: &Address| way.family == Family::Any && matches!(way.host, Host::Name(_));
+        let (scheme, all, ip, family) = match (self.me.address.ways().any(is_v6), self.me.address.ways().any(is_open)) {
+            (true, _) => ("tcp6", "[::]", Ipv6Addr::UNSPECIFIED.into(), Family::Tcp6),
+            (false, true) => ("tcp", "[::]", Ipv6Addr::UNSPECIFIED.into(), Family::Any),
+            (false, false) => ("tcp4", "0.0.0.0", Ipv4Addr::UNSPECIFIED.into(), Family::Tcp4),
         };
-        let family = if is_v6 { Family::Tcp6 } else { Family::Tcp4 };
         Address::plain(alloc::format!("{scheme}://{all}:{port}"), Host::Ip(ip), port, family)
     }
 

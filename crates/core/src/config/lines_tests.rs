@@ -113,7 +113,7 @@ fn failback_makes_the_first_node_primary_at_its_start() {
 fn a_node_listens_where_the_others_call_it() {
     let text =
         "node a [2001:db8::1]:99\nnode b tcp4://b.example.org:7\nwitness w w.example.org\nresource web { exec /x }";
-    for (name, listen) in [("a", "tcp6://[::]:99"), ("b", "tcp4://0.0.0.0:7"), ("w", "tcp4://0.0.0.0:8458")] {
+    for (name, listen) in [("a", "tcp6://[::]:99"), ("b", "tcp4://0.0.0.0:7"), ("w", "tcp://[::]:8458")] {
         let found = config_of(text, name).listen;
         assert_eq!((found.text.as_str(), found.text.parse()), (listen, Ok(found.clone())));
     }

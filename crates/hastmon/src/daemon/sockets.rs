@@ -1,7 +1,7 @@
 //! The sockets that the daemon is called on, opened at its start and beside those in use when they move. Opens; decides nothing.
 
 use std::io;
-use std::net::{IpAddr, SocketAddr, ToSocketAddrs as _};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs as _};
 use std::rc::Rc;
 
 use hastmon_core::config::{Address, Config, Host};
@@ -51,6 +51,10 @@ impl SocketError {
 /// The name has no address of the family that is asked for.
 pub(super) fn listen_addresses(listen: &Address) -> Result<Vec<SocketAddr>, SocketError> {
     let found = match &listen.host {
+        // A host may have no IPv6 at all.
+        Host::Ip(IpAddr::V6(Ipv6Addr::UNSPECIFIED)) => {
+            Ok(vec![(Ipv6Addr::UNSPECIFIED, listen.port).into(), (Ipv4Addr::UNSPECIFIED, listen.port).into()])
+        }
         Host::Ip(ip) => Ok(vec![SocketAddr::new(*ip, listen.port)]),
         Host::Name(name) => (name.as_str(), listen.port).to_socket_addrs().map(Iterator::collect),
     };
@@ -137,4 +141,16 @@ fn bind(address: SocketAddr, in_use: Option<&Rc<TcpListener>>) -> io::Result<Tcp
     let listener = listener?;
     set_socket_reuseport(&listener, false)?;
     Ok(listener)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn all_addresses_are_those_of_ipv4_where_there_is_no_ipv6_unless_that_is_asked_for() {
+        let tried = |listen: &str| format!("{:?}", listen_addresses(&listen.parse().unwrap()).unwrap());
+        assert_eq!(tried("tcp://[::]:7"), "[[::]:7, 0.0.0.0:7]");
+        assert_eq!(tried("tcp6://[::]:7"), "[[::]:7]");
+    }
 }

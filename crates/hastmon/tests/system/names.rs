@@ -187,3 +187,19 @@ fn lose_old_addresses(resources: usize, are_awake: bool) {
     wait_for("all are connected again", || NODES.into_iter().all(is_well));
     assert!(lab.events().iter().all(|event| event.what != "down"));
 }
+
+#[test]
+fn nodes_are_reached_whose_names_have_addresses_of_ipv6_alone() {
+    let Some(lab) = Plan::new(&NODES).lease().own_names().and_then(Plan::hosts) else { return };
+    let address = |node| format!("fd77::{}", lab.ip(node).octets()[3]);
+    for node in NODES {
+        let add = ["addr", "add", &format!("{}/64", address(node)), "dev", "eth0", "nodad"];
+        assert_eq!(run(lab.hosts().command(node, "ip").args(add)).code, 0);
+    }
+    write_config(&lab);
+    let everywhere = |text: String, node| text.replace(&format!("listen tcp4://{}", lab.listens(node)), "");
+    lab.write_config(&NODES.into_iter().fold(std::fs::read_to_string(lab.config()).unwrap(), everywhere));
+    lab.write_names(&NODES.map(|node| format!("{} {node}.test\n", address(node))).concat(), "");
+    lab.start_all();
+    wait_well(&lab);
+}
