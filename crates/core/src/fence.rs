@@ -121,6 +121,11 @@ impl Testimony {
         Self { holder: Some(node.to_string()), ..Self::default() }
     }
 
+    #[cfg(test)]
+    pub(crate) fn of_primary_that_holds(node: &str, at: Instant) -> Self {
+        Self { primary_answered: Some(at), ..Self::of_holder(node) }
+    }
+
     /// Who has the lease, as far as other nodes know.
     pub(crate) fn holder(&self) -> Option<&str> {
         self.holder.as_deref()

@@ -7,7 +7,7 @@ use crate::daemon::action::Action;
 use crate::daemon::ids::ConnId;
 use crate::supervisor::switchover::Switchover;
 use crate::time::Instant;
-use crate::types::Role;
+use crate::types::{Role, State};
 use crate::wire::reply::SwitchoverReply;
 use crate::worker::order::Order;
 use crate::worker::report::Farewell;
@@ -132,10 +132,14 @@ impl Supervisor {
             }
             return;
         }
-        let there = switchover.to().and_then(|to| self.peers.state_on(to));
+        let lease = self.report.as_ref().and_then(|report| report.lease.as_ref());
+        // A firewall may keep the calls of the new primary from this node, which hears of it by its answers alone then.
+        let answers =
+            lease.filter(|lease| lease.others.primary_answered().is_some()).and_then(|lease| lease.others.holder());
+        let answers = |to| (answers == Some(to)).then_some((Role::Primary, State::Run));
+        let there = switchover.to().and_then(|to| answers(to).or_else(|| self.peers.state_on(to)));
         let here = self.report.as_ref().map(|report| report.state);
         let elsewhere = self.peers.runs_on().filter(|node| switchover.to().is_some_and(|to| to != *node));
-        let lease = self.report.as_ref().and_then(|report| report.lease.as_ref());
         let unfit = switchover.to().and_then(|to| lease?.why_no_takeover(to)).map(String::as_str);
         if let Some(reply) = switchover.look(cx.now, self.role, here, there, elsewhere, unfit) {
             cx.out.push(reply);
