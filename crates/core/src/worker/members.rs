@@ -278,6 +278,9 @@ impl Members {
             // Nodes that are started again at the same time are back in a moment.
             self.next_beat = self.next_beat.min(now + base.heartbeat() / candidate::HASTE_PARTS);
         }
+        if self.is_cut_off(now, base) {
+            self.next_beat = self.next_beat.min(now + base.heartbeat() / beside::WAIT_PARTS);
+        }
         if self.waits_for_a_stop(now, base) {
             self.beat_soon(now, base);
         }

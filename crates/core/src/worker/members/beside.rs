@@ -1,5 +1,6 @@
 //! A connection that has fallen silent under a lease that runs out: decides when the holder calls that node once more, beside it. An address that was
-//! taken away, or a firewall that has forgotten its connections, ends none of them, and `timeout` would be over too late.
+//! taken away, or a firewall that has forgotten its connections, ends none of them, and `timeout` would be over too late. And when one
+//! has ended, that the next call does not wait for the heartbeat.
 
 use super::Members;
 use super::member::{Link, Member};
@@ -9,7 +10,7 @@ use crate::time::{Duration, Instant};
 use crate::worker::base::Base;
 
 /// An answer is waited for this part of a heartbeat first: a worker whose daemon hangs wakes half a heartbeat before the end of its lease.
-const WAIT_PARTS: u32 = 8;
+pub(super) const WAIT_PARTS: u32 = 8;
 /// But no less than this: a busy machine is late by as much.
 const LEAST_WAIT: Duration = Duration::from_millis(50);
 
@@ -26,6 +27,12 @@ impl Members {
             ends => ends,
         };
         Some((since + (base.heartbeat() / WAIT_PARTS).max(LEAST_WAIT)).max(ends - base.heartbeat()))
+    }
+
+    /// The lease ends soon, and too few nodes are connected to renew it. Among many resources the calls would be what keeps the machines from answering.
+    pub(super) fn is_cut_off(&self, now: Instant, base: &Base) -> bool {
+        let ends_soon = self.lease_ends().is_some_and(|ends| now < ends && ends <= now + base.resource.lease);
+        ends_soon && !self.can_win() && base.ending.is_none() && !base.spacing.is_one_of_many()
     }
 
     pub(super) fn next_call_beside(&self, base: &Base) -> Option<Instant> {
@@ -55,9 +62,10 @@ impl Members {
 mod tests {
     use crate::hooks::Hook;
     use crate::testing::lease::Cluster;
-    use crate::testing::s;
+    use crate::testing::{ms, s};
     use crate::types::Role;
-    use crate::worker::{Action, Order};
+    use crate::worker::{Action, Input, LinkEvent, Order};
+    use alloc::vec::Vec;
 
     fn holder(is_one_of_many: bool) -> Cluster {
         // Without a word of its own the connection would be given up when the lease is over.
@@ -80,6 +88,21 @@ mod tests {
             cluster.wait(s(10));
             assert_eq!(cluster.hooks().iter().any(|(_, hook)| *hook == Hook::Stop), is_one_of_many);
         }
+    }
+
+    #[test]
+    fn a_holder_whose_connections_were_reset_calls_again_before_the_next_heartbeat() {
+        let mut cluster = holder(false);
+        let links: Vec<_> = cluster.peers.iter_mut().filter_map(|peer| peer.link.take()).collect();
+        cluster.peers.iter_mut().for_each(|peer| peer.is_up = false);
+        for link in links {
+            cluster.give(Input::Link(link, LinkEvent::Failed("connection reset".into())));
+        }
+        // The last heartbeat within the lease has passed.
+        cluster.wait(ms(2_500));
+        cluster.peer("b").is_up = true;
+        cluster.wait(s(5));
+        assert!(cluster.hooks().iter().all(|(_, hook)| *hook != Hook::Stop));
     }
 
     #[test]
