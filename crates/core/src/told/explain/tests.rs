@@ -121,6 +121,20 @@ fn a_resource_that_ends_again_and_again_is_said_not_to_stay_up_with_its_last_wor
 }
 
 #[test]
+fn a_part_that_is_missing_is_not_taken_for_a_status_that_has_said_nothing() {
+    use crate::hooks::{Exit, Hook, Outcome};
+    let mut bench = of(Role::Primary, State::Unknown, 3);
+    says(&explained(&bench).why, "`status` has not said");
+    let parts = Vec::from(["address 192.0.2.9/24: does not run".to_string()]);
+    let (hook, outcome) = (Hook::Status, Outcome::Ended(Exit::Code(2)));
+    let failures = Vec::from([crate::failures::Failure { hook, outcome, output: parts.clone(), parts, is_end: false }]);
+    let report = crate::testing::lease::report_of(State::Unknown, Some(lease(&bench, 3)));
+    let report = alloc::boxed::Box::new(crate::worker::Report { failures, ..report });
+    bench.give(Input::Worker(bench.worker(), ToDaemon::Report(report)));
+    says(&explained(&bench).why, "A part of r is not as it should be");
+}
+
+#[test]
 fn since_when_and_why_it_runs_here_is_said() {
     let mut bench = of(Role::Primary, State::Run, 3);
     // The clock of the bench says 2027-01-15 08:00:00 at any time.

@@ -189,6 +189,9 @@ impl Subject<'_> {
                 format!("{me} is primary, {lease}. stop has failed: {name} may still run there. Stop it by hand.")
             }
             Some(State::Stopped) => format!("{me} is primary, {lease}. {name} does not run there."),
+            Some(State::Unknown) if self.supervisor.failures(self.now).any(|failure| !failure.parts.is_empty()) => {
+                format!("{me} is primary, {lease}. A part of {name} is not as it should be there: see below.")
+            }
             Some(State::Unknown | State::Ready) | None => {
                 format!("{me} is primary, {lease}. `status` has not said whether {name} runs there.")
             }
