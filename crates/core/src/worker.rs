@@ -183,12 +183,11 @@ impl Worker {
             base.call(now, Hook::Role { old, new: role }, "the role has changed");
         }
         let lease = lease.filter(|_| role != Role::Init);
-        let has_lease = lease.is_some();
         let duty = match role {
             Role::Init => Duty::Init,
-            Role::Primary => Duty::Primary(Primary::new(now, &base, replaces.as_ref(), has_lease)),
+            Role::Primary => Duty::Primary(Primary::new(now, &base, replaces.as_ref(), lease.as_ref())),
             Role::Secondary => Duty::Secondary(Secondary::new(now)),
-            Role::Watchdog if has_lease => Duty::Watchdog { hears_primary: false },
+            Role::Watchdog if lease.is_some() => Duty::Watchdog { hears_primary: false },
             Role::Watchdog => Duty::Polls(Polls::new(now, &base.resource)),
         };
         let members = lease.map(|part| {

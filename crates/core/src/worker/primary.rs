@@ -17,6 +17,7 @@ use crate::originals::secondaries::Secondaries;
 use crate::time::{Duration, Instant, next_beat};
 use crate::types::{Role, State};
 use crate::worker::action::Action;
+use crate::worker::assignment::LeasePart;
 use crate::worker::base::{Base, answer_of};
 use crate::worker::ids::LinkId;
 use crate::worker::input::LinkEvent;
@@ -32,6 +33,8 @@ pub(crate) struct Primary {
     wants_start: bool,
     /// What the script said last, of a `start` or a `status`, means that the resource runs.
     believed_running: bool,
+    /// A worker before this one had the lease, and the script has said nothing since.
+    is_heir: bool,
     /// When it has ended by itself.
     ends: Complaints,
     /// It has just done so.
@@ -79,10 +82,11 @@ enum MayStart {
 
 impl Primary {
     /// `replaces` is the original whose failure made this node primary.
-    pub(crate) fn new(now: Instant, base: &Base, replaces: Option<&Address>, has_lease: bool) -> Self {
+    pub(crate) fn new(now: Instant, base: &Base, replaces: Option<&Address>, lease: Option<&LeasePart>) -> Self {
         Self {
             next_heartbeat: now,
-            originals: (!has_lease).then(|| Secondaries::new(now, &base.resource, replaces)),
+            originals: lease.is_none().then(|| Secondaries::new(now, &base.resource, replaces)),
+            is_heir: lease.is_some_and(|part| part.keep_until.is_some()),
             ..Self::default()
         }
     }
@@ -217,7 +221,9 @@ impl Primary {
                 }
                 base.call(now, Hook::Status, "stop has ended");
             }
-            Hook::Status if finished.outcome.is_unasked() && self.believed_running => self.leave_alone(now, base),
+            Hook::Status if finished.outcome.is_unasked() && (self.believed_running || self.is_heir) => {
+                self.leave_alone(now, base)
+            }
             Hook::Status => {
                 // One that takes too long to answer tells of the machine.
                 let is_answer = matches!(finished.outcome, Outcome::Ended(Exit::Code(_)));
@@ -235,7 +241,7 @@ impl Primary {
 
     fn on_status(&mut self, base: &mut Base, answer: State) {
         let just_started = core::mem::take(&mut self.just_started);
-        self.unasked = None;
+        (self.unasked, self.is_heir) = (None, false);
         self.believed_running = answer == State::Run;
         if answer == State::Run {
             (base.attempts, self.tries_again_at, self.runs_in_part) = (0, None, false);

@@ -28,7 +28,8 @@ const MAX_CUT: usize = 16;
 const FIRST_PAUSE: Duration = Duration::from_millis(20);
 /// No pause is longer.
 const LONGEST_PAUSE: Duration = Duration::from_millis(100);
-/// So many starts that have ended are remembered: one has begun the service, and those after it have found it running.
+/// So many starts that have ended are remembered, the first and the latest: one has begun the service, and those after it have found it running, or
+/// have failed.
 const MAX_STARTED: usize = 4;
 /// Before their marks in the notebook.
 const STARTED: char = '=';
@@ -84,7 +85,7 @@ impl Remains {
     pub(super) fn note_started(&self, mark: String) {
         let mut started = self.started.borrow_mut();
         if started.len() == MAX_STARTED {
-            started.pop_front();
+            started.remove(1);
         }
         started.push_back(mark);
         drop(started);
@@ -352,7 +353,9 @@ mod tests {
         while process::marked(&entry, None).unwrap().is_empty() {
             std::thread::yield_now();
         }
-        Remains::new("web", Some(notebook(&directory))).note_started(mark);
+        let first = Remains::new("web", Some(notebook(&directory)));
+        first.note_started(mark);
+        (0..MAX_STARTED).for_each(|call| first.note_started(format!("02-{call}")));
         // The worker that started it was killed; this is the next one.
         let remains = Remains::new("web", Some(notebook(&directory)));
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();

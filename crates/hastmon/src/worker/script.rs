@@ -160,7 +160,7 @@ impl Scripts {
             rest_is_gone(&running, id).await;
             running.borrow_mut().get_mut(&id).into_iter().for_each(|group| group.has_ended = true);
             let told = || running.borrow().get(&id).and_then(|group| group.told);
-            if told().is_none() {
+            if told().is_none() && !matches!(exit, Exit::NotStarted(_)) {
                 start.into_iter().for_each(|mark| remains.note_started(mark));
             }
             let exit = remains.check(hook, exit, told).await;

@@ -6,6 +6,7 @@ use std::time::Duration;
 use rustix::process::Signal;
 
 use super::{cluster, epoch, plan, wait_line, wait_says};
+use crate::support::lab::Lab;
 use crate::support::process;
 use crate::support::time::{now_ns, pause, seconds, stays, wait_for};
 
@@ -56,13 +57,26 @@ fn a_killed_daemon_has_its_worker_stop_and_give_the_lease_back() {
 
 #[test]
 fn a_primary_whose_script_is_gone_leaves_the_resource_to_another_node_and_runs_it_no_more() {
-    let lab = plan(&["a", "b", "w"]).set("attempts", "2").loopback();
+    loses_its_script(|_| {});
+}
+
+#[test]
+fn and_so_it_does_when_its_daemon_is_restarted_meanwhile() {
+    loses_its_script(|lab| {
+        lab.kill("a");
+        lab.start("a");
+    });
+}
+
+fn loses_its_script(then: impl FnOnce(&Lab)) {
+    let lab = plan(&["a", "b", "w"]).set("attempts", "5").loopback();
     lab.run_standard();
     let service = lab.services("a")[0].1;
     // What it was killed by leaves no word in the record.
     lab.may_overlap();
     lab.before("b", "start", &format!("! [ -e /proc/{service}/cwd ] || log beside"));
     std::fs::remove_file(lab.script("a")).unwrap();
+    then(&lab);
     lab.wait_status("b", "primary", "run");
     assert_eq!((lab.services("a").len(), lab.count("b", "beside")), (0, 0));
     wait_line(&lab, "a", &["giving up", "the script could not be started for"]);
