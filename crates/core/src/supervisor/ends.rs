@@ -130,9 +130,13 @@ impl Supervisor {
                 self.on_gave_up(cx, why);
             }
             WorkerExit::Farewell(Farewell::HandedOver(to)) if may_run => {
+                let stop = failures.iter().find(|failure| failure.hook.ends());
                 if let Some(mut switchover) = self.switchover.take() {
-                    let stop = failures.iter().find(|failure| failure.hook.ends());
                     cx.out.push(switchover.not_stopped(cx.now, self.peers.me(), &to, stop));
+                }
+                // The votes are still bound to this node, which would be the first to have them. That is right only where the script can go on with it.
+                if stop.is_some_and(|stop| stop.outcome.is_unasked()) {
+                    self.hold_off_until = Some(cx.now + self.settings.complaint_interval);
                 }
                 self.set_role(cx, Role::Secondary, RoleReason::GaveUp(GiveUp::NotStopped { to }));
             }

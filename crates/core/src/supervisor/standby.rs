@@ -163,7 +163,7 @@ fn why_holds_off(now: Instant, supervisor: &Supervisor) -> String {
     let me = supervisor.peers().me();
     match supervisor.role_since() {
         Some((_, RoleReason::GaveUp(why @ GiveUp::EndsOften { .. }))) => format!("{why} on {me}"),
-        Some((_, RoleReason::GaveUp(GiveUp::ScriptFails(_)))) => {
+        Some((_, RoleReason::GaveUp(GiveUp::ScriptFails(_) | GiveUp::NotStopped { .. }))) => {
             format!("its script could not be started on {me} a moment ago")
         }
         _ => {

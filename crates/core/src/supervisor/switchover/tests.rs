@@ -223,6 +223,27 @@ fn a_stop_that_fails_is_not_the_fault_of_the_other_node() {
 }
 
 #[test]
+fn a_node_whose_stop_could_not_even_be_started_does_not_take_it_back() {
+    for (exit, holds_off) in [(Exit::NotStarted("no such file".to_string()), true), (Exit::Code(1), false)] {
+        let mut bench = primary();
+        ask(&mut bench, Some("b"));
+        let (hook, outcome) = (Hook::Stop, Outcome::Ended(exit));
+        let failure = Failure { hook, outcome, output: Vec::new(), parts: Vec::new(), is_end: false };
+        let report = Report { failures: Vec::from([failure]), ..report_of(State::Failed, held(&bench)) };
+        bench.give(Input::Worker(bench.worker(), ToDaemon::Report(Box::new(report))));
+        bench.worker_exits(WorkerExit::Farewell(Farewell::HandedOver("b".to_string())));
+        bench.worker_begins();
+        let b = bench.peer("b", Role::Secondary, 100, State::Stopped);
+        for seq in 2..8 {
+            bench.reports(State::Failed, None);
+            bench.beat(b, seq, State::Stopped, None);
+            bench.wait(s(1));
+        }
+        assert_eq!(bench.is_told_to_stand(), !holds_off);
+    }
+}
+
+#[test]
 fn a_node_that_asks_for_it_hears_that_stop_has_failed_where_it_runs() {
     let (mut bench, b) = served_by_b();
     let conn = ask(&mut bench, Some("a"));
