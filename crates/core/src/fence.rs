@@ -40,8 +40,8 @@ const ROUND_PARTS: u32 = 4;
 pub struct Testimony {
     /// When each has answered last.
     answered: Vec<(String, Instant)>,
-    /// When one has last answered that it is primary and runs the resource.
-    primary_answered: Option<Instant>,
+    /// When one has last answered that it is primary and runs the resource, and which.
+    primary_answered: Option<(Instant, String)>,
     /// Who has renewed the vote of another node, as that says.
     #[serde(default)]
     holder: Option<String>,
@@ -86,7 +86,7 @@ impl Testimony {
             testimony.answered.push((node.to_string(), moment));
             let Some(heard) = heard else { continue };
             if heard.says_it_runs() {
-                testimony.primary_answered = testimony.primary_answered.max(Some(moment));
+                testimony.primary_answered = testimony.primary_answered.max(Some((moment, node.to_string())));
             }
             if heard.bound_holds && testimony.holder.is_none() {
                 testimony.holder.clone_from(&heard.bound);
@@ -113,7 +113,7 @@ impl Testimony {
 
     #[cfg(test)]
     pub(crate) fn of_primary(at: Instant) -> Self {
-        Self { primary_answered: Some(at), ..Self::default() }
+        Self { primary_answered: Some((at, "b".to_string())), ..Self::default() }
     }
 
     #[cfg(test)]
@@ -121,18 +121,13 @@ impl Testimony {
         Self { holder: Some(node.to_string()), ..Self::default() }
     }
 
-    #[cfg(test)]
-    pub(crate) fn of_primary_that_holds(node: &str, at: Instant) -> Self {
-        Self { primary_answered: Some(at), ..Self::of_holder(node) }
-    }
-
     /// Who has the lease, as far as other nodes know.
     pub(crate) fn holder(&self) -> Option<&str> {
         self.holder.as_deref()
     }
 
-    pub(crate) const fn primary_answered(&self) -> Option<Instant> {
-        self.primary_answered
+    pub(crate) fn primary_answered(&self) -> Option<(Instant, &str)> {
+        self.primary_answered.as_ref().map(|(at, node)| (*at, node.as_str()))
     }
 }
 

@@ -74,7 +74,11 @@ impl Notice {
     /// What other nodes have answered to the worker. One may say that it is primary and runs the resource: among originals (`--legacy-peers`) it is
     /// heard in no other way.
     pub(super) fn on_report(&mut self, lease: &LeaseReport) {
-        let runs = lease.others.primary_answered().filter(|at| *at > self.since && *at >= self.answers_count_from);
+        let runs = lease
+            .others
+            .primary_answered()
+            .map(|(at, _)| at)
+            .filter(|at| *at > self.since && *at >= self.answers_count_from);
         runs.into_iter().for_each(|at| self.hear(at));
     }
 

@@ -134,8 +134,7 @@ impl Supervisor {
         }
         let lease = self.report.as_ref().and_then(|report| report.lease.as_ref());
         // A firewall may keep the calls of the new primary from this node, which hears of it by its answers alone then.
-        let answers =
-            lease.filter(|lease| lease.others.primary_answered().is_some()).and_then(|lease| lease.others.holder());
+        let answers = lease.and_then(|lease| lease.others.primary_answered()).map(|(_, node)| node);
         let answers = |to| (answers == Some(to)).then_some((Role::Primary, State::Run));
         let there = switchover.to().and_then(|to| answers(to).or_else(|| self.peers.state_on(to)));
         let here = self.report.as_ref().map(|report| report.state);

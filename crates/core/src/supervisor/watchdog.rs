@@ -65,8 +65,9 @@ impl Supervisor {
     /// is believed no longer than a complaint counts.
     pub(super) fn watch_answers(&mut self, now: Instant, lease: &LeaseReport) {
         let watch = &mut self.latest.watch;
-        let has_answered = lease.others.primary_answered() > watch.answered;
-        watch.answered = watch.answered.max(lease.others.primary_answered());
+        let answered = lease.others.primary_answered().map(|(at, _)| at);
+        let has_answered = answered > watch.answered;
+        watch.answered = watch.answered.max(answered);
         watch.turn_awaited = lease.turn_awaited.then(|| watch.turn_awaited.unwrap_or(now));
         let is_awaited = watch.turn_awaited.is_some_and(|since| now.since(since) < self.settings.complaint_interval);
         if watch.since.is_none() || (!watch.is_heard && (has_answered || is_awaited)) {

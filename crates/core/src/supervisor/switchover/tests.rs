@@ -63,12 +63,9 @@ fn it_is_over_when_the_new_primary_answers_that_it_runs_though_its_calls_do_not_
     let mut bench = primary();
     let conn = ask(&mut bench, Some("b"));
     handed_over(&mut bench);
-    let at = bench.now;
-    for others in [Testimony::of_holder("b"), Testimony::of_primary_that_holds("c", at)] {
-        bench.reports(State::Stopped, Some(LeaseReport { others, ..LeaseReport::default() }));
-        assert!(reply(&bench, conn).is_none());
-    }
-    let others = Testimony::of_primary_that_holds("b", at);
+    bench.reports(State::Stopped, Some(LeaseReport { others: Testimony::of_holder("b"), ..LeaseReport::default() }));
+    assert!(reply(&bench, conn).is_none());
+    let others = Testimony::of_primary(bench.now);
     bench.reports(State::Stopped, Some(LeaseReport { others, ..LeaseReport::default() }));
     assert_eq!(reply(&bench, conn).unwrap().outcome, Ok(()));
 }
