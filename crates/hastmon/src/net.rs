@@ -253,6 +253,11 @@ pub(crate) const fn is_of(family: Family, ip: &IpAddr) -> bool {
 /// small, so a network that loses large packets without a word would show only with the first message of a new primary, at a failover.
 const SEGMENT_BYTES: u32 = 1220;
 
+/// For a socket that is about to call or listen. One end that does so is enough. Not every system takes it.
+pub(crate) fn limit_segments(socket: &TcpSocket) {
+    let _ = socket2::SockRef::from(socket).set_tcp_mss(SEGMENT_BYTES);
+}
+
 /// Opens connections to other nodes.
 #[derive(Clone, Debug)]
 pub(crate) struct Dialer {
@@ -302,8 +307,7 @@ impl Dialer {
             // Behind a translator of addresses it is none of this host.
             let _ = socket.bind(SocketAddr::new(known, 0));
         }
-        // Not every system takes it.
-        let _ = socket2::SockRef::from(&socket).set_tcp_mss(SEGMENT_BYTES);
+        limit_segments(&socket);
         let stream = socket.connect(address).await?;
         suit(&stream)?;
         Ok(stream)

@@ -59,13 +59,14 @@ impl<'a> Cluster<'a> {
         others.map(|line| (&line.address, line.name.as_str()))
     }
 
-    /// Where this node listens, unless it is told otherwise: at all addresses of the kinds that the others call.
-    pub(super) fn listen(self) -> Address {
+    /// Where this node listens, unless it is told otherwise: at all addresses of the kinds that the others call. `has_key`: callers are
+    /// known by that.
+    pub(super) fn listen(self, has_key: bool) -> Address {
         let port = self.me.address.port;
         // At [::] it hears both.
         let is_v6 = |way: &Address| way.family == Family::Tcp6 || matches!(way.host, Host::Ip(IpAddr::V6(_)));
-        // What a name stands for may change at any time.
-        let is_open = |way: &Address| way.family == Family::Any && matches!(way.host, Host::Name(_));
+        // What a name stands for may change at any time. But who would call by IPv6 instead may do so from an address that nobody knows.
+        let is_open = |way: &Address| has_key && way.family == Family::Any && matches!(way.host, Host::Name(_));
         let (scheme, all, ip, family) = match (self.me.address.ways().any(is_v6), self.me.address.ways().any(is_open)) {
             (true, _) => ("tcp6", "[::]", Ipv6Addr::UNSPECIFIED.into(), Family::Tcp6),
             (false, true) => ("tcp", "[::]", Ipv6Addr::UNSPECIFIED.into(), Family::Any),

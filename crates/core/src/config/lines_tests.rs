@@ -114,9 +114,10 @@ fn a_node_listens_where_the_others_call_it() {
     let text =
         "node a [2001:db8::1]:99\nnode b tcp4://b.example.org:7\nwitness w w.example.org\nresource web { exec /x }";
     for (name, listen) in [("a", "tcp6://[::]:99"), ("b", "tcp4://0.0.0.0:7"), ("w", "tcp://[::]:8458")] {
-        let found = config_of(text, name).listen;
+        let found = config_of(&format!("secret \"of this test alone\"\n{text}"), name).listen;
         assert_eq!((found.text.as_str(), found.text.parse()), (listen, Ok(found.clone())));
     }
+    assert_eq!(config_of(text, "w").listen.text, "tcp4://0.0.0.0:8458");
 }
 
 #[test]

@@ -60,7 +60,7 @@ pub(super) fn resolve(file: &Section, node: &NodeName, problems: &mut Problems) 
     Config {
         node: node.as_str().to_owned(),
         control: layers.path(Name::Control).unwrap_or_else(|| DEFAULT_CONTROL.to_owned()),
-        listen: layers.listen(cluster),
+        listen: layers.listen(cluster, resources.iter().all(|resource| resource.key.is_some())),
         statedir: layers.path(Name::Statedir).unwrap_or_else(|| DEFAULT_STATEDIR.to_owned()),
         history_bytes: match layers.value(Name::History) {
             Some(Value::Size(bytes)) => *bytes,
@@ -494,10 +494,10 @@ impl<'a> Layers<'a> {
         Some(path.clone())
     }
 
-    fn listen(&self, cluster: Option<Cluster<'_>>) -> Address {
+    fn listen(&self, cluster: Option<Cluster<'_>>, has_key: bool) -> Address {
         match self.value(Name::Listen) {
             Some(Value::Address(address)) => address.clone(),
-            _ => cluster.map_or_else(Address::default_listen, Cluster::listen),
+            _ => cluster.map_or_else(Address::default_listen, |cluster| cluster.listen(has_key)),
         }
     }
 

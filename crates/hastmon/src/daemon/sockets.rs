@@ -9,7 +9,7 @@ use rustix::net::sockopt::{set_ipv6_v6only, set_socket_reuseport};
 use tokio::net::{TcpListener, TcpSocket};
 
 use super::control_socket::{ControlError, ControlSocket};
-use crate::net::is_of;
+use crate::net::{is_of, limit_segments};
 use crate::os::sysexits;
 
 /// Connections that the kernel keeps until they are accepted: as many as it does for anybody by default.
@@ -118,6 +118,10 @@ fn bind_first(addresses: &[SocketAddr], in_use: Option<&Rc<TcpListener>>) -> io:
         }
         match bind(*wanted, in_use) {
             Ok(listener) => return Ok(Rc::new(listener)),
+            // The next one is for a host that lacks this family.
+            Err(error) if wanted.ip().is_unspecified() && error.kind() == io::ErrorKind::AddrInUse => {
+                return Err(error);
+            }
             Err(error) => last = error,
         }
     }
@@ -133,6 +137,7 @@ fn bind(address: SocketAddr, in_use: Option<&Rc<TcpListener>>) -> io::Result<Tcp
         // Or FreeBSD would not hear IPv4 at [::], and Linux, depending on a sysctl.
         set_ipv6_v6only(&socket, false)?;
     }
+    limit_segments(&socket);
     socket.set_reuseaddr(true)?;
     socket.set_reuseport(in_use.is_some())?;
     share(true)?;

@@ -189,6 +189,14 @@ fn lose_old_addresses(resources: usize, are_awake: bool) {
 }
 
 #[test]
+fn check_tells_of_a_node_that_is_called_by_ipv6_and_listens_on_ipv4() {
+    let lab = Plan::new(&NODES).lease().loopback();
+    lab.write_config("listen 0.0.0.0\nnode a [2001:db8::1]\nnode b [2001:db8::2]\nwitness w [2001:db8::3]\nresource res { exec /bin/true }");
+    let checked = lab.ctl("a", &["check"]);
+    assert!(format!("{checked:?}").contains("has addresses of IPv6 alone"), "{checked:?}");
+}
+
+#[test]
 fn nodes_are_reached_whose_names_have_addresses_of_ipv6_alone() {
     let Some(lab) = Plan::new(&NODES).lease().own_names().and_then(Plan::hosts) else { return };
     let address = |node| format!("fd77::{}", lab.ip(node).octets()[3]);

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::net::{IpAddr, SocketAddr, ToSocketAddrs as _};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, ToSocketAddrs as _};
 
 use hastmon_core::acquaintance::{self, Acquainted};
 use hastmon_core::config::{Address, Config, Host, Resource};
@@ -69,6 +69,18 @@ pub(super) fn look_at_listen(config: &Config, names: &mut Names, answers: bool, 
     if let Some(why) = why_nobody_reaches(listen, ip).filter(|_| are_elsewhere) {
         return found.error(why);
     }
+    for called in config.resources.first().into_iter().flat_map(|resource| &resource.called).flat_map(Address::ways) {
+        let ips = names.ips(called, found);
+        if ip.is_ipv4() && !ips.is_empty() && ips.iter().all(|ip| ip.is_ipv6() && !ip.is_loopback()) {
+            found.warning(format!(
+                "{called} has addresses of IPv6 alone, and this node listens at {listen}: write `listen [::]:{}`",
+                listen.port
+            ));
+        }
+    }
+    // As the daemon does on a host without IPv6.
+    let is_missing = ip.is_unspecified() && try_to_bind(SocketAddr::new(ip, 0)).is_err();
+    let ip = if is_missing { Ipv4Addr::UNSPECIFIED.into() } else { ip };
     let try_port = |port| try_to_bind(SocketAddr::new(ip, port));
     match try_port(0) {
         Err(error) if error.kind() == io::ErrorKind::AddrNotAvailable => {
