@@ -216,6 +216,7 @@ fn words_of_nodes() -> Vec<(&'static str, List)> {
         priority: 10,
         voters: voters.clone(),
         asks_holder: false,
+        life: None,
     };
     let release =
         Release { node: node.clone(), epoch, successor: Some("c".to_string()), reserve: longest, was_held: true };

@@ -233,6 +233,7 @@ impl WorkerProcess {
                     priority: settings.priority,
                     voters: Voters::of(settings),
                     asks_holder: true,
+                    life: None,
                 };
                 kernel.send_v1(end, hello.encode());
             }

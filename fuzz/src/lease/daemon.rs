@@ -137,6 +137,7 @@ impl Daemons {
             priority: input.int32(),
             voters: voters(input),
             asks_holder: input.flag(),
+            life: None,
         };
         let peer = SocketAddr::new(IpAddr::V4(Ipv4Addr::new(192, 0, 2, 2 + input.byte() % 4)), 40_000);
         let caller = Caller::Network { peer, local: SocketAddr::from(([192, 0, 2, 1], 8458)) };

@@ -258,6 +258,21 @@ fn a_host_that_was_replaced_gets_no_votes_though_it_has_the_name_and_the_key() {
 }
 
 #[test]
+fn a_copy_of_a_host_is_refused_while_the_original_is_heard() {
+    let (mut bench, key) = keyed("one");
+    let hello = |life| tag::add(hello_at("b", "10.0.0.2").with_u64("life", life).with_u8s(tag::NOISE, &[7; 48]), &key);
+    assert!(is_welcome_from(&mut bench, 900, "10.0.0.2", hello(1)));
+    bench.beat(ConnId(900), 1, State::Stopped, None);
+    assert!(!is_welcome_from(&mut bench, 901, ELSEWHERE, hello(2)));
+    let (refusal, _) = bench.reply_to(ConnId(901)).unwrap();
+    assert!(refusal.str("errmsg").unwrap().contains("If that is a copy of b, turn hastmon off there"));
+    assert!(is_welcome_from(&mut bench, 902, ELSEWHERE, hello(1)), "the same worker, by another route");
+    assert!(is_welcome_from(&mut bench, 903, "10.0.0.2", hello(3)), "the next one, at its address");
+    bench.wait(crate::testing::s(4));
+    assert!(is_welcome_from(&mut bench, 904, ELSEWHERE, hello(2)), "it has rebooted, and calls from elsewhere now");
+}
+
+#[test]
 fn a_node_is_asked_for_its_tag_only_where_that_would_let_it_in() {
     let (mut bench, _) = keyed("one");
     let mut is_asked = |conn, from, node| {

@@ -11,6 +11,7 @@ use super::{Daemon, MAX_NAMES, Pass};
 use crate::config::{Address, Host, Key};
 use crate::event::Event;
 use crate::supervisor::Supervisor;
+use crate::time::Instant;
 use crate::wire::nv::List;
 use crate::wire::peer::Hello;
 use crate::wire::session::Answer;
@@ -126,8 +127,15 @@ impl Daemon {
     }
 
     /// The same for a worker, which may be given votes. One that only its key lets in must have its node where the file here has it: a host that was
-    /// replaced has the name and the key still, and two hosts would get the votes of one node.
-    pub(super) fn known_worker(&self, hello: &Hello, caller: IpAddr, first: &List) -> Result<(usize, Address), String> {
+    /// replaced has the name and the key still, and two hosts would get the votes of one node. A copy of a host has its file, too, and is told by the
+    /// original being heard.
+    pub(super) fn known_worker(
+        &self,
+        now: Instant,
+        hello: &Hello,
+        caller: IpAddr,
+        first: &List,
+    ) -> Result<(usize, Address), String> {
         let Hello { node, resource, .. } = hello;
         if let Some(known) = self.known_caller(resource, caller) {
             return Ok(known);
@@ -135,6 +143,13 @@ impl Daemon {
         let known = self.known_by_key(resource, caller, first).zip(self.find(resource));
         let (known, (_, supervisor)) = known.ok_or_else(|| self.not_known(resource, caller))?;
         let settings = supervisor.settings();
+        if let Some(original) = supervisor.peers().twin_of(now, settings, hello) {
+            return Err(alloc::format!(
+                "{} hears {node} at {original}, and the host at {caller} has that name, too. If that is a copy of {node}, turn hastmon off there",
+                self.config.node,
+                caller = caller.to_canonical(),
+            ));
+        }
         let may_be_its = |address: &&Address| settings.node_at(address).is_none_or(|named| named == node);
         if settings.addresses().filter(may_be_its).any(|address| tag::is_called_at(first, address)) {
             return Ok(known);

@@ -124,7 +124,7 @@ impl Daemon {
         };
         let Caller::Network { peer, .. } = caller else { return pass.close(conn) };
         let name = hello.resource.clone();
-        let outcome = self.known_worker(&hello, peer.ip(), message).and_then(|(at, remote)| {
+        let outcome = self.known_worker(pass.now, &hello, peer.ip(), message).and_then(|(at, remote)| {
             let mut cx = Context { now: pass.now, common: &mut self.common, out: &mut *pass.out };
             match self.resources.touch(at) {
                 Some(supervisor) => supervisor.on_hello(&mut cx, conn, remote, hello, VERSION),

@@ -266,6 +266,7 @@ impl Peers {
             address,
             role: hello.role,
             priority: hello.priority,
+            life: hello.life,
             since: cx.now,
             heard: cx.now,
             is_proven: false,

@@ -382,7 +382,17 @@ impl DaemonBench {
         let voters = Voters::new(["a", "b", "c"].map(String::from));
         let (version, resource) = ("1".to_string(), RESOURCE.to_string());
         let asks_holder = true;
-        Hello { protocols: PROTOCOLS, version, node: node.to_string(), resource, role, priority, voters, asks_holder }
+        Hello {
+            protocols: PROTOCOLS,
+            version,
+            node: node.to_string(),
+            resource,
+            role,
+            priority,
+            voters,
+            asks_holder,
+            life: None,
+        }
     }
 
     /// A node connects, and beats once.

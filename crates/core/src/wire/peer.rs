@@ -47,6 +47,8 @@ pub struct Hello {
     pub voters: Voters,
     /// The caller asks a holder for the lease that it wants ([`Said::Outranks`]). Who does not expects that its beats are enough.
     pub asks_holder: bool,
+    /// Any number that the calling worker says in all its calls, and no other one. Earlier versions say none.
+    pub life: Option<u64>,
 }
 
 /// The answer to a [`Hello`].
@@ -174,7 +176,7 @@ impl Hello {
             .with_u8("role", self.role.to_wire())
             .with_i32("priority", self.priority)
             .with_flag("asks_holder", self.asks_holder);
-        with_voters(list, &self.voters)
+        with_voters(self.life.into_iter().fold(list, |list, life| list.with_u64("life", life)), &self.voters)
     }
 
     /// Reads it.
@@ -191,6 +193,7 @@ impl Hello {
             priority: list.i32("priority").ok_or_else(|| Lacks::field("priority"))?,
             voters: voters(list),
             asks_holder: list.flag("asks_holder"),
+            life: list.u64("life"),
         })
     }
 

@@ -63,6 +63,7 @@ pub(super) struct Links {
 pub(super) struct Introduction {
     pub(super) node: String,
     pub(super) role: Role,
+    pub(super) life: Option<u64>,
 }
 
 #[derive(Debug)]
@@ -133,6 +134,7 @@ impl Links {
             priority: resource.priority,
             voters: Voters::of(resource),
             asks_holder: true,
+            life: introduction.life,
         };
         let caller = Caller::new(&self.dialer, address, resource);
         let (news, networks) = (self.news.clone(), Rc::clone(&self.ways));

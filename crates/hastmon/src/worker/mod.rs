@@ -142,7 +142,11 @@ async fn begin(daemon: OwnedFd) -> io::Result<Option<Box<Life>>> {
     let (news, inbox) = mpsc::channel(MAX_NEWS);
     let (ways, networks) = outbox(MAX_WAYS_UNTOLD);
     let (role, name) = (assignment.role, assignment.resource.name.clone());
-    let introduction = assignment.lease.as_ref().map(|_| Introduction { node: assignment.node.clone(), role });
+    let introduction = assignment.lease.as_ref().map(|_| Introduction {
+        node: assignment.node.clone(),
+        role,
+        life: getrandom::u64().ok(),
+    });
     let links = Links::new(news.clone(), Rc::new(ways), source, introduction, &assignment.names);
     let mut hands = Hands {
         meeting: None,

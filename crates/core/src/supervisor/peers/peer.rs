@@ -25,6 +25,8 @@ pub(super) struct Peer {
     pub(super) address: Address,
     pub(super) role: Role,
     pub(super) priority: i32,
+    /// What tells its worker from others.
+    pub(super) life: Option<u64>,
     /// When it connected.
     pub(super) since: Instant,
     /// When it was heard last; what it said at first counts when it has proved to have the key, by a beat.

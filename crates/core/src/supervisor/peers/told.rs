@@ -6,12 +6,13 @@ use alloc::vec::Vec;
 
 use super::Peers;
 use super::peer::{Peer, Word};
-use crate::config::Resource;
+use crate::config::{Address, Resource};
 use crate::lease::voter::{Bound, Voter};
 use crate::lease::{Refusal, with_drift};
 use crate::time::{Duration, Instant};
 use crate::types::{Role, State};
 use crate::wire::detail::Difference;
+use crate::wire::peer::Hello;
 
 impl Peers {
     /// Why this node gives no votes at the moment: what it has promised cannot be read, or what it would promise not be written.
@@ -53,6 +54,14 @@ impl Peers {
     pub(crate) fn outlasts_pause(&self, now: Instant) -> Option<Bound<'_>> {
         let is_away = |holder: &str| holder != self.me && self.state_on(holder).is_none();
         self.bound(now).filter(|bound| bound.is_timed && !self.pause.is_paused() && is_away(bound.holder))
+    }
+
+    /// The address in the file at which another worker than this one is heard as the same node.
+    pub(crate) fn twin_of(&self, now: Instant, settings: &Resource, hello: &Hello) -> Option<&Address> {
+        let is_other =
+            |peer: &&Peer| peer.node == hello.node && peer.life.zip(hello.life).is_some_and(|(its, new)| its != new);
+        let heard = self.connected().filter(|peer| peer.is_proven && peer.is_current(now, settings)).filter(is_other);
+        heard.map(|peer| &peer.address).find(|address| settings.addresses().any(|known| known == *address))
     }
 
     /// Why a node that has called was not heard.

@@ -147,8 +147,8 @@ fn any_heard() -> impl Strategy<Value = Heard> {
 
 fn any_hello() -> impl Strategy<Value = Hello> {
     let who = (name(), name(), name(), any_role());
-    (any::<(u8, u8)>(), who, any::<i32>(), nodes(), any::<bool>()).prop_map(
-        |(protocols, (version, node, resource, role), priority, voters, asks_holder)| Hello {
+    (any::<(u8, u8)>(), who, any::<i32>(), nodes(), any::<(bool, Option<u64>)>()).prop_map(
+        |(protocols, (version, node, resource, role), priority, voters, (asks_holder, life))| Hello {
             protocols,
             version,
             node,
@@ -157,6 +157,7 @@ fn any_hello() -> impl Strategy<Value = Hello> {
             priority,
             voters,
             asks_holder,
+            life,
         },
     )
 }
@@ -301,6 +302,7 @@ fn the_common_protocol_is_the_newest_that_both_speak() {
         priority: 0,
         voters: Voters::default(),
         asks_holder: true,
+        life: None,
     };
     assert_eq!(hello(1, 9).common_protocol(), Some(1));
     assert_eq!(hello(0, 1).common_protocol(), Some(1));

@@ -182,6 +182,7 @@ fn hello_of_b(resource: &str) -> Hello {
         priority: 1,
         voters: Voters::new(NODES.map(str::to_owned)),
         asks_holder: true,
+        life: None,
     }
 }
 
