@@ -1,14 +1,17 @@
 //! What the next worker of the resource finds this one by: its lock, and the notes beside it. Made again when somebody has removed them.
 
+use std::io;
 use std::path::Path;
 use std::rc::Rc;
 
 use hastmon_core::hooks::Limits;
+use hastmon_core::succession::Waiting;
 use hastmon_core::worker::Worker;
 
 use super::orphan::Notebook;
 use crate::leftover;
 use crate::os::pidfile::Pidfile;
+use crate::succession::Meeting;
 
 /// The files of this worker.
 pub(super) struct Files {
@@ -18,11 +21,13 @@ pub(super) struct Files {
     notebook: Option<Rc<Notebook>>,
     /// Whether it is noted that the resource may run, and with which limits; `None`: as the worker before has left it.
     noted: Option<(bool, Limits)>,
+    /// The note has made room for another file.
+    lacks_note: bool,
 }
 
 impl Files {
     pub(super) const fn new(resource: String, lock: Option<Pidfile>, notebook: Option<Rc<Notebook>>) -> Self {
-        Self { resource, lock, notebook, noted: None }
+        Self { resource, lock, notebook, noted: None, lacks_note: false }
     }
 
     /// Where the lock is.
@@ -46,6 +51,29 @@ impl Files {
                 lock.display()
             );
         }
+    }
+
+    /// Makes the file in which the next worker finds this one. On a full disk it takes the room of the note, which says the same of what runs.
+    pub(super) fn meet(&mut self, waiting: &Waiting) -> io::Result<Meeting> {
+        let lock = self.lock.as_ref().map(Pidfile::path).ok_or_else(|| io::Error::other("it has no lock"))?;
+        match Meeting::open(lock, waiting) {
+            Err(error) if error.kind() == io::ErrorKind::StorageFull => {
+                leftover::remove(lock);
+                self.lacks_note = true;
+                Meeting::open(lock, waiting)
+            }
+            meeting => meeting,
+        }
+    }
+
+    /// That file is gone, and its room is the note's again.
+    pub(super) fn part(&mut self) {
+        self.noted.take_if(|_| std::mem::take(&mut self.lacks_note));
+    }
+
+    pub(super) fn tell_unfound(&self, error: &io::Error) {
+        let beside = self.lock().map_or(String::new(), |lock| format!(" beside {}", lock.display()));
+        log::error!(target: &self.resource, "the next daemon cannot find this worker{beside}: {error}; so what runs is stopped");
     }
 
     /// Makes them again if the lock is gone. Whether it was. `is_told`: the administrator knows that.

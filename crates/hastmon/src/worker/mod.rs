@@ -280,13 +280,12 @@ impl Hands {
         if self.files.renew(false) {
             self.meeting = None;
         }
-        let lock = self.files.lock().ok_or_else(|| io::Error::other("it has no lock"));
         let told = match &self.meeting {
             Some(meeting) => meeting.renew(waiting),
-            None => lock.and_then(|lock| Meeting::open(lock, waiting)).map(|meeting| self.meeting = Some(meeting)),
+            None => self.files.meet(waiting).map(|meeting| self.meeting = Some(meeting)),
         };
         if let Err(error) = told {
-            ::log::error!("the next daemon cannot find this worker: {error}");
+            self.files.tell_unfound(&error);
             // It is heard in the next turn: the line is empty but for what comes in at a heartbeat.
             let _ = self.news.try_send(Input::CannotWait.into());
         }
@@ -354,7 +353,10 @@ impl Hands {
                 Action::FenceMyself => self.scripts.fence(resource),
                 Action::Reboot => script::reboot(&resource.name),
                 Action::Await(Some(waiting)) => self.wait_for_daemon(&waiting),
-                Action::Await(None) => self.meeting = None,
+                Action::Await(None) => {
+                    self.meeting = None;
+                    self.files.part();
+                }
                 Action::Bequeath(lease) => {
                     self.files.lock().into_iter().for_each(|lock| succession::bequeath(lock, lease))
                 }

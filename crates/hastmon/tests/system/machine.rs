@@ -523,3 +523,24 @@ fn with_a_key_a_clock_that_is_set_is_named_as_the_cause_and_a_connection_that_is
     lab.wait_status("w", "watchdog", "run");
     lab.assert_never_two();
 }
+
+#[test]
+fn a_daemon_is_restarted_under_what_runs_though_the_disk_of_its_pidfile_is_full() {
+    if are_skipped() {
+        return;
+    }
+    let lab = Plan::new(&["a", "b", "w"]).lease().loopback();
+    ["b", "w"].iter().for_each(|node| lab.start(node));
+    start_on(&lab, &on_a_small_disk(&lab, ":"));
+    lab.standard_roles();
+    lab.wait_status("a", "primary", "run");
+    let (disk, inside) = (disk(&lab), lab.node_dir("a").join("disk/pid"));
+    let worker = lab.worker("a", PRIMARY).unwrap();
+    fill(&disk);
+    lab.kill("a");
+    let enter = format!("exec nsenter -m -t {worker} \"$@\" -P {}", inside.display());
+    lab.start_under("a", &["sh", "-c", &enter, "sh"]);
+    wait_for("the worker that has waited has ended", || !process::alive(worker));
+    lab.wait_status("a", "primary", "run");
+    assert_eq!((lab.count("a", "stop res"), lab.count("a", "start res")), (0, 1), "{}", lab.log_text("a"));
+}
