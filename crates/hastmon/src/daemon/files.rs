@@ -13,7 +13,7 @@ use super::workers::Workers;
 use crate::os::clock;
 use crate::os::pidfile::Pidfile;
 
-/// Who looks for hastmon in vain does so for no longer than this, and a thousand resources cost a millisecond each time.
+/// The locks of the workers are looked at so often, unless other files are gone: a thousand cost a millisecond each time.
 const LOOK_EVERY: Duration = Duration::from_secs(30);
 
 /// When they are looked at, and what was told of them.
@@ -33,12 +33,8 @@ impl Files {
         self.pidfile.borrow().path().to_owned()
     }
 
-    /// Makes again what is gone, if it is time to look.
+    /// Makes again what is gone.
     pub(super) fn mind(&mut self, callers: &mut Callers, workers: &Workers) {
-        if clock::now() < self.due {
-            return;
-        }
-        self.due = clock::now() + LOOK_EVERY;
         let (mut gone, mut failed) = (Vec::new(), None);
         let mut pidfile = self.pidfile.borrow_mut();
         let path = pidfile.path().to_owned();
@@ -53,8 +49,11 @@ impl Files {
             Err(error) => failed = Some(error.to_string()),
         }
         gone.extend(socket);
-        // Each has its own, and makes it again itself.
-        workers.renew_locks(!gone.is_empty());
+        if !gone.is_empty() || clock::now() >= self.due {
+            self.due = clock::now() + LOOK_EVERY;
+            // Each has its own, and makes it again itself.
+            workers.renew_locks(!gone.is_empty());
+        }
         if !gone.is_empty() {
             let gone: Vec<String> = gone.iter().map(|path| path.display().to_string()).collect();
             ::log::warn!(
