@@ -6,11 +6,12 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
+use hastmon_core::wire::reply::StatusReply;
 use hastmon_core::wire::request::Request;
 
 use crate::cli::CtlArgs;
 use crate::config_file::Source;
-use crate::ctl::client::{ControlError, about, control_path, end_daemon, print};
+use crate::ctl::client::{ControlError, about, ask, control_path, end_daemon, print};
 use crate::os::sysexits;
 
 /// The daemon writes the last lines of its history before it ends.
@@ -39,10 +40,14 @@ pub(crate) fn leave(args: &CtlArgs, for_service: bool) -> Result<u8, ControlErro
     let control = control_path(args)?;
     let leaves = about(&control).is_some_and(|about| about.leaves);
     if !leaves && for_service {
-        log::info!("The daemon that runs here is of an earlier version: what is not paused is stopped with it.");
+        log::info!(
+            "The daemon that runs here does not answer, or is of an earlier version: what is not paused is stopped with it."
+        );
         return Ok(sysexits::OK);
     }
     if !leaves {
+        // One that is not there at all is told of as by any command.
+        ask(&control, &Request::Status { resources: Vec::new() }, StatusReply::decode)?;
         log::error!(
             "The daemon that runs here cannot leave its resources running without a pause: it is of an earlier version, or runs with --legacy-peers. \
              Nothing was done. See: hastmonctl man hastmon"

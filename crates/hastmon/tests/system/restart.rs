@@ -117,6 +117,12 @@ fn a_daemon_that_is_told_to_leave_ends_and_the_next_one_goes_on() {
 }
 
 #[test]
+fn leave_without_a_daemon_says_that_there_is_none() {
+    let left = Plan::new(&["a", "b", "w"]).lease().loopback().ctl("a", &["leave"]);
+    assert!(left.code != 0 && left.stderr.contains("Cannot reach hastmon"), "{left:?}");
+}
+
+#[test]
 fn a_daemon_in_the_background_that_dies_is_started_again_by_itself() {
     let lab = Plan::new(&["a", "b", "w"]).lease().loopback();
     ["b", "w"].iter().for_each(|node| lab.start(node));
