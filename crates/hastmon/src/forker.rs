@@ -109,7 +109,7 @@ fn try_to_start(again: &[OsString], lived: Duration) -> u8 {
         match background::start(name, args.iter().cloned()) {
             // Or somebody else has been quicker.
             sysexits::OK | sysexits::TEMPFAIL => return sysexits::OK,
-            code => ::log::error!("hastmon does not start again: exit code {code}. `hastmon -F` says why"),
+            code => ::log::error!("hastmon does not start again: exit code {code}"),
         }
         thread::sleep(NEXT_TRY);
     }

@@ -78,8 +78,17 @@ pub fn main(args: &DaemonArgs) -> ExitCode {
         Ok(readiness) => start(args, readiness),
         Err(error) => Err(StartError::Background(error)),
     };
+    // One that is started again after it has died has no terminal.
+    let is_unheard = end.is_err() && !args.foreground && log::is_stderr_nowhere();
+    if is_unheard {
+        log::to_syslog();
+    }
     let code = match end {
         Ok(()) => sysexits::OK,
+        Err(StartError::Load(LoadError::Faulty { brief, .. })) if is_unheard => {
+            ::log::error!("{brief}");
+            sysexits::CONFIG
+        }
         Err(StartError::Load(LoadError::Faulty { report, .. })) => {
             log::report(&report);
             sysexits::CONFIG

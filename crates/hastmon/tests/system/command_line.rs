@@ -178,6 +178,28 @@ fn the_daemon_goes_to_the_background_when_it_is_ready_and_leaves_the_terminal() 
     assert!(!lab.pidfile("a").exists() && !lab.control_socket("a").exists());
 }
 
+/// As when one that has died is started again.
+#[test]
+fn errors_at_a_start_without_a_terminal_reach_the_log_of_the_system() {
+    if crate::support::hosts::are_skipped() {
+        return;
+    }
+    let lab = Plan::new(&["a"]).loopback();
+    lab.write_config("resource res { exce /x }");
+    let path = lab.dir().join("dev");
+    fs::create_dir(&path).unwrap();
+    let syslog = std::os::unix::net::UnixDatagram::bind(path.join("log")).unwrap();
+    let own_log = "touch $0/null && mount --bind /dev/null $0/null && mount --rbind $0 /dev && exec \"$@\" 2>/dev/null";
+    let daemon = lab.daemon_command("a", &[]);
+    let mut command = std::process::Command::new("unshare");
+    command.args(["--mount", "sh", "-c", own_log]).arg(&path).arg(daemon.get_program()).args(daemon.get_args());
+    assert_eq!(run(&mut command).code, 78);
+    syslog.set_nonblocking(true).unwrap();
+    let mut line = [0; 4096];
+    let length = syslog.recv(&mut line).unwrap();
+    assert!(String::from_utf8_lossy(&line[..length]).contains("exce"));
+}
+
 #[test]
 fn errors_at_the_start_reach_the_terminal_from_the_background_too() {
     let lab = Plan::new(&["a"]).loopback();

@@ -81,6 +81,12 @@ static TO_JOURNAL: LazyLock<bool> = LazyLock::new(|| {
     rustix::fs::fstat(io::stderr()).is_ok_and(is)
 });
 
+/// Whether what is written to stderr is thrown away.
+pub fn is_stderr_nowhere() -> bool {
+    let file = |stat: rustix::fs::Stat| (stat.st_dev, stat.st_ino);
+    rustix::fs::fstat(io::stderr()).map(file).is_ok_and(|ours| rustix::fs::stat("/dev/null").map(file) == Ok(ours))
+}
+
 /// Shows a text of several lines about an error, made to be read as it is: with source lines and carets.
 pub fn report(text: &str) {
     let lines = text.lines().map(|line| for_stderr(Level::Error, line) + "\n");
