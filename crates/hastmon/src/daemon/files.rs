@@ -33,6 +33,11 @@ impl Files {
         self.pidfile.borrow().path().to_owned()
     }
 
+    /// Another daemon follows.
+    pub(super) fn pass_on(&self) {
+        self.pidfile.borrow_mut().pass_on();
+    }
+
     /// Makes again what is gone.
     pub(super) fn mind(&mut self, callers: &mut Callers, workers: &Workers) {
         let (mut gone, mut failed) = (Vec::new(), None);

@@ -386,6 +386,7 @@ impl Shell {
                 Action::Exit => return true,
                 Action::Leave => {
                     roles::leave(&self.files.pidfile(), &Roles::of(daemon.resources()));
+                    self.files.pass_on();
                     return true;
                 }
             }

@@ -83,6 +83,8 @@ pub struct Pidfile {
     file: File,
     /// Absolute, since the daemon leaves its directory.
     path: PathBuf,
+    /// It is left for the next process.
+    stays: bool,
 }
 
 /// What [`Pidfile::found`] sees.
@@ -111,7 +113,7 @@ impl Pidfile {
                 }
                 Err(error) => return Err(failed("lock")(error.into())),
             }
-            let pidfile = Self { file, path: path.clone() };
+            let pidfile = Self { file, path: path.clone(), stays: false };
             if pidfile.is_still_ours() {
                 pidfile.claim()?;
                 return Ok(pidfile);
@@ -146,12 +148,17 @@ impl Pidfile {
         Some(Found { pid: read_pid(&file)?, is_held })
     }
 
-    /// Removes the file, if the file under that name is still the one that we locked. The lock ends.
+    /// Blanks the pid, and leaves the file to the process that follows at once: on a full disk that would find no room for a new one.
+    pub fn pass_on(&mut self) {
+        self.stays = self.file.write_all_at(&[b' '; CONTENT_BYTES_MAX], 0).is_ok();
+    }
+
+    /// Removes the file, if the file under that name is still the one that we locked, and was not passed on. The lock ends.
     ///
     /// # Errors
     /// The file cannot be removed. It does no harm: the next daemon takes it over.
     pub fn remove(self) -> Result<(), PidfileError> {
-        if self.is_still_ours() {
+        if self.is_still_ours() && !self.stays {
             fs::remove_file(&self.path).map_err(|source| self.failed("remove", source))?;
         }
         Ok(())

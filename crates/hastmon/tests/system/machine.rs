@@ -526,6 +526,11 @@ fn with_a_key_a_clock_that_is_set_is_named_as_the_cause_and_a_connection_that_is
 
 #[test]
 fn a_daemon_is_restarted_under_what_runs_though_the_disk_of_its_pidfile_is_full() {
+    is_restarted_on_a_full_disk(|lab| lab.kill("a"));
+    is_restarted_on_a_full_disk(|lab| assert_eq!((lab.ctl("a", &["leave"]).code, lab.ended("a")), (0, 0)));
+}
+
+fn is_restarted_on_a_full_disk(end: impl FnOnce(&Lab)) {
     if are_skipped() {
         return;
     }
@@ -537,7 +542,7 @@ fn a_daemon_is_restarted_under_what_runs_though_the_disk_of_its_pidfile_is_full(
     let (disk, inside) = (disk(&lab), lab.node_dir("a").join("disk/pid"));
     let worker = lab.worker("a", PRIMARY).unwrap();
     fill(&disk);
-    lab.kill("a");
+    end(&lab);
     let enter = format!("exec nsenter -m -t {worker} \"$@\" -P {}", inside.display());
     lab.start_under("a", &["sh", "-c", &enter, "sh"]);
     wait_for("the worker that has waited has ended", || !process::alive(worker));
