@@ -67,3 +67,9 @@ fn a_hook_that_did_its_work_is_told_to_those_alone_who_look_for_a_fault() {
     assert_eq!([level(Hook::Start, 0), level(Hook::Status, 0), level(Hook::Status, 1)], [Level::Debug; 3]);
     assert_eq!([level(Hook::Start, 1), level(Hook::Stop, 1), level(Hook::Status, 2)], [Level::Warning; 3]);
 }
+
+#[test]
+fn votes_that_are_kept_for_too_short_a_time_are_not_said_to_be_too_few() {
+    let told = |kept| alloc::format!("{}", Event::NotLeftRunning { kept, of: 3, is_busy: false });
+    assert!(told(1).contains("only 1 of 3") && told(2).contains("only until the pause ends"));
+}

@@ -53,6 +53,9 @@ pub(super) fn why_stopped(kept: usize, of: usize, is_busy: bool) -> String {
     if is_busy {
         return "the script was at work on it".to_string();
     }
+    if kept > of / 2 {
+        return "the votes are kept only until the pause ends, and no majority has agreed in time to keep them beyond that".to_string();
+    }
     format!("only {kept} of {of} votes are kept for this node, so another one could start it")
 }
 

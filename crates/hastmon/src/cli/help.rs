@@ -165,7 +165,7 @@ A package does this by itself. What runs is not interrupted: it checks the
 configuration with the new version, and has the service manager restart the
 daemon. Around the restart of an older one that would stop what runs, it pauses
 all resources; then call it on one node after the other. A daemon that was
-started by hand is started again with the same options.
+started by hand is started again with the same options, unless it is that old.
 
 If a check fails, or too few votes would be kept, nothing is done. Should it be
 killed, the pause ends by itself after ten minutes.

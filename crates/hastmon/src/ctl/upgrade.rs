@@ -100,7 +100,7 @@ pub(crate) fn upgrade(args: &CtlArgs, no_pause: bool) -> Result<u8, ControlError
     }
     let service = service.ok_or_else(|| by_hand::Found::at(&control));
     if let Some(what) = service.as_ref().map_or_else(by_hand::Found::in_force, in_force) {
-        return done(&format!("{what}.\n{}", next(&entries)));
+        return done(&format!("{what}.\n{}{}", own_pause(&entries), next(&entries)));
     }
     if let Some(why) = edits::why_interrupts(&config, &entries, checked.is_edited)? {
         return refuse(sysexits::REFUSED, &why);
@@ -289,6 +289,20 @@ fn list(names: &[String]) -> String {
     }
 }
 
+/// That an upgrade on this node was cut short, and has left its pause.
+fn own_pause(entries: &[Entry<ResourceStatus>]) -> &'static str {
+    let mut details = entries.iter().filter_map(|entry| entry.outcome.as_ref().ok()?.detail.as_ref());
+    if details.any(|detail| is_of_upgrade_on(&detail.node, detail.pause.as_ref())) {
+        "The pause of an upgrade here still stands, and nothing fails over. If all is well: hastmonctl resume all\n"
+    } else {
+        ""
+    }
+}
+
+fn is_of_upgrade_on(me: &str, pause: Option<&(String, Paused)>) -> bool {
+    pause.is_some_and(|(node, paused)| node == me && paused.by.ends_with(BY_UPGRADE))
+}
+
 /// What is to be done next.
 fn next(entries: &[Entry<ResourceStatus>]) -> String {
     let details = entries.iter().filter_map(|entry| entry.outcome.as_ref().ok()?.detail.as_ref());
@@ -336,6 +350,15 @@ mod tests {
         };
         assert_eq!(of("b", "root (upgrade)").as_deref(), Some("b"));
         assert_eq!([of("a", "root (upgrade)"), of("b", "root"), upgraded_on("a", None)], [None, None, None]);
+    }
+
+    #[test]
+    fn the_pause_that_an_upgrade_here_has_left_is_told_from_others() {
+        let of = |node: &str, by: &str| {
+            let paused = Paused { by: by.to_string(), since_unix_s: 0, left: None };
+            is_of_upgrade_on("a", Some(&(node.to_string(), paused)))
+        };
+        assert_eq!([of("a", "root (upgrade)"), of("b", "root (upgrade)"), of("a", "root")], [true, false, false]);
     }
 
     #[test]
