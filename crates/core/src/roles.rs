@@ -1,4 +1,4 @@
-//! The roles that a daemon leaves to the next one at a restart (`hastmonctl leave`). By `role_on_start` alone that one would start what an operator has
+//! The roles that a daemon leaves to the next one at a restart (`hastmonctl leave`), or when it dies. By `role_on_start` alone that one would start what an operator has
 //! switched off, or take back what runs well elsewhere.
 
 use alloc::collections::BTreeMap;

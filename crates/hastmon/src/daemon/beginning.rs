@@ -179,6 +179,7 @@ fn start(args: &DaemonArgs, readiness: Option<Readiness>) -> Result<(), StartErr
             checks,
             feeder,
             files,
+            roles: None,
             trunks: Trunks::new(news.clone(), resolver.clone()),
             votes,
             parts_changed,

@@ -71,6 +71,17 @@ impl Forks {
         }
     }
 
+    /// Starts the forker, if it is to start this daemon again and is not there.
+    pub(super) fn keep(self: Rc<Self>) {
+        if !self.again.is_empty() {
+            tokio::task::spawn_local(async move {
+                if let Err(error) = self.living().await {
+                    log::debug!("nobody would start this daemon again: {error}");
+                }
+            });
+        }
+    }
+
     /// Starts a worker with this title.
     ///
     /// # Errors

@@ -111,6 +111,8 @@ struct Shell {
     /// Of the hardware watchdog.
     feeder: Feeder,
     files: Files,
+    /// `None`: among originals, and when it has been left to the next daemon.
+    roles: Option<roles::Note>,
     trunks: Trunks,
     votes: Votes,
     /// Tells who looks at the parts of the resources that there may be new ones, or a new fault.
@@ -122,7 +124,7 @@ struct Shell {
     /// The sockets of the configuration that was read, while it is decided whether it comes into force.
     opened: Option<Sockets>,
     fences: Fences,
-    /// When the names of the configuration are looked up again.
+    /// When the names of the configuration are looked up again, and the files of this daemon are looked after.
     names_due: Instant,
     /// What is known from before the start.
     found: Found,
@@ -150,7 +152,8 @@ impl Shell {
         let mut found = core::mem::take(&mut self.found);
         if peers == PeerProtocol::Lease {
             self.workers.find(&config, &mut found).await;
-            found.roles = roles::inherit(&self.files.pidfile());
+            let (note, roles) = roles::Note::inherit(&self.files.pidfile());
+            (self.roles, found.roles) = (Some(note), roles);
         }
         self.workers.tell_of_left_over(&config, &found);
         let (mut daemon, actions) = Daemon::with_found(clock::now(), config, peers, seed(), found);
@@ -168,10 +171,7 @@ impl Shell {
                     None => continue,
                 },
                 () = alarm.until(self.next_deadline(&daemon)) => {
-                    if clock::now() >= self.names_due {
-                        self.look_up_names(&daemon);
-                        self.files.mind(&mut self.callers, &self.workers);
-                    }
+                    self.look_around(&daemon);
                     Some(Input::Timer)
                 }
             };
@@ -183,9 +183,21 @@ impl Shell {
             self.opened = None;
         }
         self.workers.say_farewell();
+        self.roles.take().into_iter().for_each(roles::Note::remove);
         self.events.tell(&daemon, None, Event::DaemonStopped);
         self.events.end(!ended).await;
         daemon.left_to_itself().to_vec()
+    }
+
+    /// What is done every few seconds, if it is due.
+    fn look_around(&mut self, daemon: &Daemon) {
+        if clock::now() < self.names_due {
+            return;
+        }
+        self.look_up_names(daemon);
+        self.files.mind(&mut self.callers, &self.workers);
+        self.roles.iter_mut().for_each(|note| note.keep(Roles::of(daemon.resources())));
+        self.workers.keep_forker();
     }
 
     /// When there is something to do, whatever happens.
@@ -325,6 +337,9 @@ impl Shell {
 
     /// An event of the core.
     fn tell(&mut self, daemon: &Daemon, resource: Option<&str>, event: Event) {
+        if matches!(event, Event::RoleChanged { .. }) {
+            self.names_due = self.names_due.min(clock::now() + roles::GATHER);
+        }
         if looks::may_be_of_parts(&event) {
             self.parts_changed.notify_one();
         }
@@ -385,7 +400,7 @@ impl Shell {
                 Action::Event(resource, event) => self.tell(daemon, resource.as_deref(), event),
                 Action::Exit => return true,
                 Action::Leave => {
-                    roles::leave(&self.files.pidfile(), &Roles::of(daemon.resources()));
+                    self.roles.take().into_iter().for_each(|mut note| note.keep(Roles::of(daemon.resources())));
                     self.files.pass_on();
                     return true;
                 }

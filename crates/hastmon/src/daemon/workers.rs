@@ -104,6 +104,11 @@ impl Workers {
         }
     }
 
+    /// Has the process started that starts this daemon again, where no worker has needed it, or it has died.
+    pub(super) fn keep_forker(&self) {
+        Rc::clone(&self.forks).keep();
+    }
+
     /// The daemon ends in order.
     pub(super) fn say_farewell(&self) {
         self.forks.say_farewell();

@@ -620,6 +620,8 @@ impl Lab {
         if self.daemons.borrow().contains_key(node) {
             self.ended(node);
         }
+        // It is from before the next boot, of which the clock of this machine knows nothing.
+        let _ = fs::remove_file(self.node_dir(node).join("pid~roles"));
     }
 
     /// The hosts, for tests that cut their links.

@@ -328,6 +328,30 @@ fn a_standby_has_its_role_after_a_restart_and_that_of_the_file_after_a_stop() {
     assert_eq!(lab.res("b").role, "init");
 }
 
+#[test]
+fn a_standby_has_its_role_after_a_crash_too() {
+    let lab = running();
+    let note = lab.node_dir("b").join("pid~roles");
+    wait_for("it is noted", || fs::read_to_string(&note).is_ok_and(|text| text.contains("secondary init res")));
+    lab.kill("b");
+    lab.start("b");
+    assert_eq!(lab.res("b").role, "secondary");
+}
+
+#[test]
+fn a_daemon_that_has_never_had_a_worker_is_started_again_too() {
+    let lab = Plan::new(&["a", "b", "w"]).lease().loopback();
+    assert_eq!(run(&mut lab.daemon_command("a", &[])).code, 0);
+    let pid = || fs::read_to_string(lab.pidfile("a")).ok()?.parse::<i32>().ok();
+    let first = pid().unwrap();
+    wait_for("somebody is there for that", || lab.everything("a").len() > 1);
+    process::signal(first, Signal::KILL);
+    let second = wait_some("another daemon is there", || pid().filter(|pid| *pid != first && process::alive(*pid)));
+    wait_for("it answers", || lab.ctl("a", &["status"]).code == 0);
+    process::signal(second, Signal::TERM);
+    wait_for("all of it has ended", || lab.everything("a").is_empty());
+}
+
 /// The worker of before is still at a `stop` that fails when the next daemon begins.
 fn is_stopped_after_a_restart_in_the_midst_of_its_stop(order: impl FnOnce(&Lab)) -> Lab {
     let lab = Plan::new(&["a"])

@@ -116,8 +116,9 @@ fn a_daemon_that_is_killed_is_said_to_be_silent_and_seen_when_it_is_back() {
     assert!(has_row(&screen, &["res", "watchdog", "run", "a"]), "what was known is still there: {screen}");
     assert!(screen.contains("; trying again"), "{screen}");
     lab.start("w");
-    wait_row(&terminal, &["res", "init", "-"]);
     terminal.wait_until("it answers", |screen| !screen.contains("no answer"));
+    lab.role("w", "init");
+    wait_row(&terminal, &["res", "init", "-"]);
     lab.role("w", "watchdog");
     wait_row(&terminal, &["res", "watchdog", "run"]);
     terminal.press("q");
