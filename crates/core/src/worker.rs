@@ -77,6 +77,8 @@ pub struct Worker {
     /// Connections that were lost while it rests, when, and why.
     unheard: Vec<(Instant, LinkId, String)>,
     handover: Option<Handover>,
+    /// One that was asked for before this worker began.
+    early_handover: Option<assignment::HandOver>,
     /// This secondary is to ask the primary for the resource, as soon as it is ready for it.
     fetches_until: Option<Instant>,
     /// The main daemon is gone, and this primary waits for the next one.
@@ -190,6 +192,7 @@ impl Worker {
             Role::Watchdog if lease.is_some() => Duty::Watchdog { hears_primary: false },
             Role::Watchdog => Duty::Polls(Polls::new(now, &base.resource)),
         };
+        let early_handover = lease.as_ref().and_then(|part| part.hand_over.clone());
         let members = lease.map(|part| {
             let mut members = Box::new(Members::new(now, &base, role, &part));
             if part.force {
@@ -205,6 +208,7 @@ impl Worker {
             rest,
             unheard: Vec::new(),
             handover: None,
+            early_handover,
             fetches_until: None,
             waits: None,
         })

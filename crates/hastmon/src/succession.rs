@@ -119,6 +119,8 @@ impl Drop for Meeting {
 pub(crate) fn answer(lock: &Path, next: Succession, number: u64) {
     let word = match next {
         Succession::GoesOn => "goes on",
+        Succession::GoesOnNow => "goes on now",
+        Succession::IsGivenUp => "give it up",
         Succession::IsStopped => "stop it",
     };
     // It may have ended in this moment; if not, it is told again.
@@ -206,6 +208,8 @@ fn parse_answer(line: &str) -> Option<(Succession, u64)> {
     let (number, word) = line.trim().split_once(' ')?;
     let next = match word {
         "goes on" => Succession::GoesOn,
+        "goes on now" => Succession::GoesOnNow,
+        "give it up" => Succession::IsGivenUp,
         "stop it" => Succession::IsStopped,
         _ => return None,
     };
@@ -271,7 +275,12 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let lock = directory.path().join("pid.web");
         let meeting = Meeting::open(&lock, &waiting(7)).unwrap();
-        for (number, next) in [(1, Succession::GoesOn), (2, Succession::IsStopped)] {
+        for (number, next) in [
+            (1, Succession::GoesOn),
+            (2, Succession::IsStopped),
+            (3, Succession::GoesOnNow),
+            (4, Succession::IsGivenUp),
+        ] {
             answer(&lock, next, number);
             assert_eq!(meeting.answer().await, next);
             assert!(tokio::time::timeout(LOOK_EVERY * 5, meeting.answer()).await.is_err());

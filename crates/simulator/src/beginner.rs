@@ -94,7 +94,7 @@ impl Beginner {
                 let next = self.assignment.succeed(&waiting);
                 kernel.tell(self.host, "beginner", || format!("finds a primary that waits: {next:?}"));
                 kernel.soon(holder, Happening::Successor(next));
-                if next == Succession::GoesOn {
+                if next != Succession::IsStopped {
                     self.has_taken_over = true;
                     self.tell_daemon(kernel, FromWorker::Said(ToDaemon::Awaits(waiting.lease())));
                 }

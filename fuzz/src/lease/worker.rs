@@ -37,6 +37,7 @@ pub(crate) fn worker(data: &[u8]) {
         unasked: (how & 8 == 8).then(|| hastmon_core::lease::Unasked::Off("b".to_string())),
         counts: hastmon_core::lease::counts::Counts::default(),
         highest: 0,
+        ..LeasePart::default()
     };
     let assignment = Assignment {
         node: "a".to_string(),

@@ -12,6 +12,8 @@ pub(super) struct Latest {
     pub(super) acts_as_primary: bool,
     /// It has a process. Until then it waits for others of this node to begin.
     pub(super) is_started: bool,
+    /// It has said that it waits for the worker of the daemon before.
+    pub(super) awaits: bool,
     /// The node has so many resources that it may be late for their sake.
     pub(super) is_one_of_many: bool,
     /// It is being heard out: it is killed unless a word of it is on its way.

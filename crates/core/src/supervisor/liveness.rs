@@ -41,7 +41,7 @@ impl Supervisor {
 
     /// The worker waits for the one before it, which keeps the lease meanwhile. At the end of that lease it has to speak for itself, as any.
     pub(super) fn on_awaits(&mut self, now: Instant, until: Option<Instant>) {
-        self.lease_until = until;
+        (self.lease_until, self.latest.awaits) = (until, true);
         self.expect_word(now);
     }
 

@@ -37,6 +37,9 @@ impl Supervisor {
                 let why = self.ends.not_started.as_ref().map_or(String::new(), |why| alloc::format!(" ({why})"));
                 Some(alloc::format!("the worker is started in {}{why}", Told(until.since(now))))
             }
+            Process::Running(_) if self.awaits_worker() => {
+                Some("the worker from before the restart is busy with a call of the script".to_string())
+            }
             Process::Running(_) if self.role != Role::Init && self.report.is_none() => {
                 Some("the worker has just been started and has not reported".to_string())
             }
@@ -45,6 +48,11 @@ impl Supervisor {
                 Some(alloc::format!("the worker has said nothing for {} s", silent_for.as_secs()))
             }
         }
+    }
+
+    /// The worker of the daemon before still has the resource, and its lease.
+    pub(crate) const fn awaits_worker(&self) -> bool {
+        self.latest.awaits && self.report.is_none() && self.worker().is_some()
     }
 
     /// Starts a worker where there was none. For a primary the operator waits, or those who use the resource.
@@ -123,7 +131,6 @@ impl Supervisor {
             grant: self.next.grant.take().filter(|_| role == Role::Primary),
             keep_until: self.lease_until.filter(|_| role == Role::Primary || self.ends.left_running.is_some()),
             promised: self.next.promised,
-            has_met: false,
             voters_before,
             has_held: self.next.has_held && role == Role::Primary,
             force: core::mem::take(&mut self.next.force) && role == Role::Primary,
@@ -133,6 +140,7 @@ impl Supervisor {
             unasked: off.or_else(|| stood_for.map(|node| Unasked::Keeps(node.to_string()))),
             counts: self.next.counts.clone(),
             highest: self.next.highest,
+            ..LeasePart::default()
         });
         let replaces =
             self.originals.as_ref().filter(|_| role == Role::Primary).and_then(|originals| originals.lost.clone());

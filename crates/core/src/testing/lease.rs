@@ -134,6 +134,8 @@ impl Cluster {
             seed: 7,
             pause,
             must_stop: false,
+            is_to_end: false,
+            hand_over: None,
             has_held: false,
             voters_before: None,
             unasked: None,

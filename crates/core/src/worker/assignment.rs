@@ -61,7 +61,12 @@ impl Assignment {
             (Order::Pause(pause), Some(part)) => part.pause = pause,
             (Order::MustStop, Some(part)) => part.must_stop = true,
             (Order::Fenced { node, .. }, Some(part)) => part.unasked = Some(Unasked::Off(node)),
-            (Order::End { .. } | Order::Leave { .. }, _) => return false,
+            (Order::HandOver(to), Some(part)) => part.hand_over = Some(HandOver(to)),
+            (Order::Leave { goes_on: true, .. }, _) => return false,
+            (Order::End { .. } | Order::Leave { .. }, part) => {
+                part.iter_mut().for_each(|part| (part.hand_over, part.is_to_end) = (None, true));
+                return false;
+            }
             // They speak of what a worker does that has begun; what matters comes again.
             (
                 Order::Pause(_)
@@ -118,4 +123,12 @@ pub struct LeasePart {
     pub counts: Counts,
     /// The highest epoch that the workers before have heard of: a node that is cut off now may have held it.
     pub highest: u64,
+    /// Before it began it was told to end, and to leave nothing running.
+    pub is_to_end: bool,
+    /// What an operator has asked for before it began.
+    pub hand_over: Option<HandOver>,
 }
+
+/// A switchover; to this node, or to the best one.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HandOver(pub(super) Option<String>);

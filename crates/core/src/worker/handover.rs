@@ -4,7 +4,8 @@
 use alloc::format;
 use alloc::string::{String, ToString};
 
-use super::{EndMode, Farewell, ToDaemon, Worker};
+use super::assignment::HandOver;
+use super::{Duty, EndMode, Farewell, ToDaemon, Worker};
 use crate::time::{Duration, Instant};
 
 /// A node that is asked whether it is there has so long to answer, or a heartbeat where that is longer: a busy machine takes its time.
@@ -23,7 +24,7 @@ pub(super) struct Handover {
 
 impl Worker {
     /// The operator wants the resource elsewhere.
-    pub(super) fn hand_over(&mut self, now: Instant, to: Option<String>) {
+    fn hand_over(&mut self, now: Instant, to: Option<String>) {
         let answers_by = self.answers_by(now);
         let Some(members) = &mut self.members else { return };
         let Some(to) = to.or_else(|| members.best_successor()) else {
@@ -43,17 +44,38 @@ impl Worker {
         self.handover = Some(Handover { to, answers_by, knows_by: now + self.base.resource.status_timeout });
     }
 
+    /// A switchover that has waited for this worker waits for its first answers, too.
+    fn mind_early_hand_over(&mut self, now: Instant) {
+        let Some(members) = self.members.as_deref() else { return };
+        let is_ready = matches!(self.duty, Duty::Secondary(_)) || (members.holds(now) && members.hears_all());
+        let is_due = is_ready || now >= members.began() + LEAST_ANSWER_TIME;
+        if let Some(HandOver(to)) = self.early_handover.take_if(|_| is_due) {
+            self.obey_hand_over(now, to);
+        }
+    }
+
+    /// An operator wants a switchover, from this node or to it.
+    pub(super) fn obey_hand_over(&mut self, now: Instant, to: Option<String>) {
+        match self.duty {
+            Duty::Primary(_) => self.hand_over(now, to),
+            Duty::Secondary(_) => self.fetch(now),
+            Duty::Watchdog { .. } | Duty::Polls(_) | Duty::Init => {}
+        }
+    }
+
     fn answers_by(&self, asked: Instant) -> Instant {
         asked + self.base.heartbeat().max(LEAST_ANSWER_TIME)
     }
 
     /// Until when the node has to answer that is to get the resource; or this one has to be ready for it.
     pub(super) fn hands_over_until(&self) -> Option<Instant> {
-        self.handover.as_ref().map(|handover| handover.answers_by).or_else(|| self.ready_by())
+        let early = self.members.as_deref().filter(|_| self.early_handover.is_some());
+        let early = early.map(|members| members.began() + LEAST_ANSWER_TIME);
+        self.handover.as_ref().map(|handover| handover.answers_by).or_else(|| self.ready_by()).or(early)
     }
 
     /// A secondary is to get the resource: the primary hands it over.
-    pub(super) fn fetch(&mut self, now: Instant) {
+    fn fetch(&mut self, now: Instant) {
         self.fetches_until = Some(now + self.base.resource.status_timeout);
     }
 
@@ -78,6 +100,7 @@ impl Worker {
 
     /// Nothing is stopped for a node that may be off: what it has said before is some heartbeats old.
     pub(super) fn mind_hand_over(&mut self, now: Instant) {
+        self.mind_early_hand_over(now);
         let answers_by = self.answers_by(now);
         let (Some(handover), Some(members)) = (&mut self.handover, &mut self.members) else { return };
         let to = &handover.to;

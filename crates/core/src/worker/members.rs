@@ -242,6 +242,11 @@ impl Members {
         1 + self.voting().filter(|member| member.heard.is_some()).count()
     }
 
+    /// Whether all nodes that vote are in reach.
+    pub(crate) fn hears_all(&self) -> bool {
+        self.reachable() >= self.claim.voters().len()
+    }
+
     /// What depends on the time alone. `hears_primary`: the primary beats to this node.
     pub(crate) fn on_timer(&mut self, now: Instant, base: &mut Base, hears_primary: bool) {
         self.drop_silent(now, base);

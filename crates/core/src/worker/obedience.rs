@@ -64,8 +64,7 @@ impl Worker {
                 self.base.set_state(State::Run);
             }
             (Order::Complain { at, released }, Duty::Watchdog { .. }) => self.complain(now, now.since(at), released),
-            (Order::HandOver(to), Duty::Primary(_)) => self.hand_over(now, to),
-            (Order::HandOver(_), Duty::Secondary(_)) => self.fetch(now),
+            (Order::HandOver(to), _) => self.obey_hand_over(now, to),
             (Order::Force, Duty::Primary(_)) => self.members.iter_mut().for_each(|members| members.force()),
             (Order::Fenced { node, epoch }, _) => {
                 if let Some(members) = &mut self.members {
@@ -86,7 +85,6 @@ impl Worker {
                 | Order::ServedBy(_)
                 | Order::PrimaryRuns
                 | Order::Complain { .. }
-                | Order::HandOver(_)
                 | Order::Force,
                 _,
             ) => {}

@@ -414,22 +414,7 @@ fn new_limits_of_a_reload_hold_for_the_next_hook() {
 #[test]
 fn who_is_to_run_the_resource_or_must_stop_it_waits_behind_nobody_that_stands_by() {
     let is_urgent = |role, keep_until, must_stop| {
-        let pause = crate::pause::Pause::default();
-        let part = LeasePart {
-            grant: None,
-            keep_until,
-            promised: None,
-            has_met: false,
-            force: false,
-            seed: 7,
-            pause,
-            must_stop,
-            has_held: false,
-            voters_before: None,
-            unasked: None,
-            counts: crate::lease::counts::Counts::default(),
-            highest: 0,
-        };
+        let part = LeasePart { keep_until, must_stop, ..LeasePart::default() };
         Assignment { lease: Some(part), ..assignment(role, ALONE) }.is_urgent()
     };
     assert!(is_urgent(Role::Primary, None, false));

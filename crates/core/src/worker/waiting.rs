@@ -77,6 +77,12 @@ impl Worker {
 
     fn decide(&mut self, now: Instant) {
         let Some(waits) = self.waits.as_ref().filter(|_| self.base.ending.is_none()) else { return };
+        if waits.next == Some(Succession::GoesOnNow)
+            && self.base.is_calling(Hook::Start)
+            && !self.base.is_calling(Hook::Stop)
+        {
+            self.base.stop_now(now, "it is to be handed over");
+        }
         // Cut short, it would have to begin again.
         let is_busy = [Hook::Start, Hook::Stop].into_iter().any(|hook| self.base.is_calling(hook));
         let is_kept = self
@@ -84,9 +90,12 @@ impl Worker {
             .as_deref()
             .is_some_and(|members| members.is_kept() || (waits.knows_more && members.kept_until(now).is_some()));
         match waits.next {
-            Some(Succession::GoesOn) if !is_busy => {
+            Some(Succession::GoesOn | Succession::GoesOnNow) if !is_busy => {
                 self.base.leaves_running = true;
                 self.end(now, Farewell::AsOrdered, "the next worker goes on", EndMode::Orphaned);
+            }
+            Some(Succession::IsGivenUp) => {
+                self.end(now, Farewell::AsOrdered, "the next daemon is told to give it up", EndMode::Orphaned);
             }
             Some(Succession::IsStopped) => {
                 self.base.comes_again = true;

@@ -44,7 +44,7 @@ pub(super) async fn wait_for_predecessor(
                 if let Some(waiting) = succession::read(&setup.lock) {
                     let next = setup.assignment.succeed(&waiting);
                     succession::answer(&setup.lock, next, number);
-                    if next == Succession::GoesOn {
+                    if next != Succession::IsStopped {
                         has_taken_over = true;
                         // It is said again at the next look.
                         let _ = channel.try_send(&[FromWorker::Said(ToDaemon::Awaits(waiting.lease()))]);

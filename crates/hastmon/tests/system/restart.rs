@@ -172,6 +172,39 @@ fn a_start_that_is_under_way_when_the_daemon_dies_is_let_end() {
     lab.assert_never_two();
 }
 
+/// The `start` on `a` does not end, and its daemon has been replaced.
+fn restarted_in_a_start() -> Lab {
+    let lab = Plan::new(&["a", "b", "w"]).lease().set("start_timeout", "600").loopback();
+    lab.before("a", "start", "log begun; sleep 600");
+    lab.start_all();
+    lab.standard_roles();
+    lab.wait_call("a", "begun", 1);
+    lab.kill("a");
+    lab.start("a");
+    wait_for("a tells of it", || lab.ctl("a", &["explain", "res"]).stdout.contains("from before the restart holds"));
+    lab
+}
+
+#[test]
+fn such_a_start_is_cut_short_for_a_switchover() {
+    let lab = restarted_in_a_start();
+    let moved = lab.ctl("a", &["switchover", "res"]);
+    assert_eq!((moved.code, lab.running("b")), (0, 1), "{moved:?}");
+    lab.assert_never_two();
+}
+
+#[test]
+fn such_a_start_is_cut_short_for_another_role_and_for_the_end_of_the_daemon() {
+    let lab = restarted_in_a_start();
+    lab.role("a", "secondary");
+    lab.wait_status("b", "primary", "run");
+    lab.assert_never_two();
+    let lab = restarted_in_a_start();
+    lab.stop("a");
+    lab.wait_status("b", "primary", "run");
+    lab.assert_never_two();
+}
+
 #[test]
 fn a_new_script_is_started_where_the_old_one_was_stopped() {
     let lab = running();

@@ -165,6 +165,9 @@ impl Subject<'_> {
                 detail.voters,
                 left.as_secs_f64()
             ),
+            None if self.supervisor.awaits_worker() => {
+                "and the worker from before the restart holds the lease".to_string()
+            }
             None => "but holds no lease".to_string(),
         }
     }

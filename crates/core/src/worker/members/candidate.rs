@@ -168,7 +168,7 @@ impl Members {
     /// Voters that have never voted, as far as they know, need not wait when all say so: the last of them is in reach now.
     pub(super) fn mind_new_voters(&mut self, now: Instant) {
         let is_new = self.refusals.values().any(|(why, _)| matches!(why, Refusal::New { .. }));
-        if is_new && self.reachable() >= self.claim.voters().len() && !self.claim.is_standing() {
+        if is_new && self.hears_all() && !self.claim.is_standing() {
             self.ask_now(now);
         }
     }
