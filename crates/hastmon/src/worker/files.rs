@@ -41,10 +41,16 @@ impl Files {
         let Some(may_run) = worker.leaves_something() else { return };
         let due = (may_run, Limits::of(worker.resource()));
         let is_news = self.noted.replace(due) != Some(due);
-        let Some(lock) = self.lock().filter(|_| is_news) else { return };
-        if !may_run {
-            leftover::remove(lock);
-        } else if let Err(error) = leftover::write(lock, worker.resource()) {
+        match (is_news, may_run) {
+            (false, _) => {}
+            (true, false) => self.lock().into_iter().for_each(leftover::remove),
+            (true, true) => self.write_note(worker),
+        }
+    }
+
+    fn write_note(&self, worker: &Worker) {
+        let Some(lock) = self.lock() else { return };
+        if let Err(error) = leftover::write(lock, worker.resource()) {
             log::warn!(
                 target: &self.resource,
                 "cannot note beside {} what runs: {error}; if all of hastmon is killed, start it with the same file",
@@ -67,8 +73,10 @@ impl Files {
     }
 
     /// That file is gone, and its room is the note's again.
-    pub(super) fn part(&mut self) {
-        self.noted.take_if(|_| std::mem::take(&mut self.lacks_note));
+    pub(super) fn part(&mut self, worker: &Worker) {
+        if std::mem::take(&mut self.lacks_note) && !worker.has_stopped() {
+            self.write_note(worker);
+        }
     }
 
     pub(super) fn tell_unfound(&self, error: &io::Error) {

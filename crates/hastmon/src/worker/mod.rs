@@ -355,7 +355,7 @@ impl Hands {
                 Action::Await(Some(waiting)) => self.wait_for_daemon(&waiting),
                 Action::Await(None) => {
                     self.meeting = None;
-                    self.files.part();
+                    self.files.part(worker);
                 }
                 Action::Bequeath(lease) => {
                     self.files.lock().into_iter().for_each(|lock| succession::bequeath(lock, lease))

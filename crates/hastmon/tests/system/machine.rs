@@ -530,15 +530,38 @@ fn a_daemon_is_restarted_under_what_runs_though_the_disk_of_its_pidfile_is_full(
     is_restarted_on_a_full_disk(|lab| assert_eq!((lab.ctl("a", &["leave"]).code, lab.ended("a")), (0, 0)));
 }
 
-fn is_restarted_on_a_full_disk(end: impl FnOnce(&Lab)) {
+#[test]
+fn what_could_not_be_stopped_is_noted_though_the_note_had_made_room_on_a_full_disk() {
     if are_skipped() {
         return;
     }
+    let lab = runs_on_a_small_disk();
+    let worker = lab.worker("a", PRIMARY).unwrap();
+    fill(&disk(&lab));
+    // The disk is there for as long as something of it is open.
+    let disk = fs::File::open(disk(&lab)).unwrap();
+    lab.may_overlap();
+    lab.before("a", "stop", "exit 1");
+    lab.kill("a");
+    wait_for("the worker has given up", || !process::alive(worker));
+    let note = rustix::fs::statat(&disk, "pid.res~runs", rustix::fs::AtFlags::empty());
+    assert!(note.is_ok_and(|note| note.st_size > 0), "{}", lab.log_text("a"));
+}
+
+fn runs_on_a_small_disk() -> Lab {
     let lab = Plan::new(&["a", "b", "w"]).lease().loopback();
     ["b", "w"].iter().for_each(|node| lab.start(node));
     start_on(&lab, &on_a_small_disk(&lab, ":"));
     lab.standard_roles();
     lab.wait_status("a", "primary", "run");
+    lab
+}
+
+fn is_restarted_on_a_full_disk(end: impl FnOnce(&Lab)) {
+    if are_skipped() {
+        return;
+    }
+    let lab = runs_on_a_small_disk();
     let (disk, inside) = (disk(&lab), lab.node_dir("a").join("disk/pid"));
     let worker = lab.worker("a", PRIMARY).unwrap();
     fill(&disk);
