@@ -34,6 +34,8 @@ pub(super) struct Forks {
     /// How the forker starts this daemon again, if that is its business.
     again: Vec<OsString>,
     realtime: bool,
+    /// One that began now would take the end of this daemon for its death.
+    has_ended: Cell<bool>,
     /// Held while one is started.
     forker: Mutex<Option<Rc<Forker>>>,
 }
@@ -58,12 +60,14 @@ pub(super) struct Fork {
 
 impl Forks {
     pub(super) fn new(starter: Rc<Starter>, again: Vec<OsString>, realtime: bool) -> Self {
-        Self { starter, again, realtime, forker: Mutex::new(None) }
+        Self { starter, again, realtime, has_ended: Cell::new(false), forker: Mutex::new(None) }
     }
 
     /// This daemon ends in order: nobody shall start it again.
-    pub(super) fn say_farewell(&self) {
-        if let Ok(forker) = self.forker.try_lock()
+    pub(super) async fn say_farewell(&self) {
+        self.has_ended.set(true);
+        // One may be starting in this moment.
+        if let Ok(forker) = tokio::time::timeout(SILENCE, self.forker.lock()).await
             && let Some(forker) = forker.as_ref()
         {
             // One that does not read is dead or hangs, and starts nothing.
@@ -100,6 +104,9 @@ impl Forks {
         let mut forker = self.forker.lock().await;
         if let Some(forker) = forker.as_ref().filter(|forker| !forker.is_lost.get()) {
             return Ok(Rc::clone(forker));
+        }
+        if self.has_ended.get() {
+            return Err(io::Error::other("the daemon ends"));
         }
         let arguments: Vec<OsString> = self.again.iter().cloned().chain([title::room().into()]).collect();
         // With one heap for all threads, one that is realtime would wait for those that are not.

@@ -171,7 +171,7 @@ impl Shell {
                     None => continue,
                 },
                 () = alarm.until(self.next_deadline(&daemon)) => {
-                    self.look_around(&daemon);
+                    self.look_around(&daemon, stopping);
                     Some(Input::Timer)
                 }
             };
@@ -182,7 +182,7 @@ impl Shell {
             // What was not adopted is closed.
             self.opened = None;
         }
-        self.workers.say_farewell();
+        self.workers.say_farewell().await;
         self.roles.take().into_iter().for_each(roles::Note::remove);
         self.events.tell(&daemon, None, Event::DaemonStopped);
         self.events.end(!ended).await;
@@ -190,14 +190,17 @@ impl Shell {
     }
 
     /// What is done every few seconds, if it is due.
-    fn look_around(&mut self, daemon: &Daemon) {
+    fn look_around(&mut self, daemon: &Daemon, is_stopping: bool) {
         if clock::now() < self.names_due {
             return;
         }
         self.look_up_names(daemon);
         self.files.mind(&mut self.callers, &self.workers);
-        self.roles.iter_mut().for_each(|note| note.keep(Roles::of(daemon.resources())));
-        self.workers.keep_forker();
+        // It forgets those that have ended.
+        if !is_stopping {
+            self.roles.iter_mut().for_each(|note| note.keep(Roles::of(daemon.resources())));
+            self.workers.keep_forker();
+        }
     }
 
     /// When there is something to do, whatever happens.

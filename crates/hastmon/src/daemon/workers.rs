@@ -110,8 +110,8 @@ impl Workers {
     }
 
     /// The daemon ends in order.
-    pub(super) fn say_farewell(&self) {
-        self.forks.say_farewell();
+    pub(super) async fn say_farewell(&self) {
+        self.forks.say_farewell().await;
     }
 
     /// What workers know of this node: its name, and where their connections leave from.

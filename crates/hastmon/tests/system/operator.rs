@@ -523,9 +523,7 @@ fn a_daemon_without_a_service_manager_is_upgraded_under_what_runs() {
 fn who_asks_a_daemon_that_was_killed_hears_the_next_one() {
     let lab = plan(&["a", "b", "w"]).loopback();
     start_by_hand(&lab, &lab::hastmon());
-    // The process that workers come from starts it again: without any there is none.
-    lab.role("a", "secondary");
-    wait_for("it has a worker", || lab.res("a").state.is_some());
+    wait_for("the process is there that starts it again", || lab.everything("a").len() > 1);
     let before = pid_in_file(&lab).unwrap();
     process::signal(before, Signal::KILL);
     wait_for("it has died", || !process::alive(before));
