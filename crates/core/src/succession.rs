@@ -108,10 +108,8 @@ impl Found {
 pub enum Succession {
     /// It runs on.
     GoesOn,
-    /// The same, and the next worker is to hand over: a `start` is not waited for.
+    /// The same, and the next worker is to end or to hand over: a `start` is not waited for.
     GoesOnNow,
-    /// The next worker is to end. It is stopped, and its lease is given back by the worker that has the connections for that.
-    IsGivenUp,
     /// It is stopped, by the script that has started it.
     IsStopped,
 }
@@ -148,11 +146,7 @@ impl Assignment {
         // Newer than what the daemon has seen, and than what was recorded of a pause.
         part.keep_until = waiting.lease();
         (part.promised, part.has_met) = (Some(waiting.budget), true);
-        match part.hand_over {
-            _ if part.is_to_end => Succession::IsGivenUp,
-            Some(_) => Succession::GoesOnNow,
-            None => Succession::GoesOn,
-        }
+        if part.is_to_end || part.hand_over.is_some() { Succession::GoesOnNow } else { Succession::GoesOn }
     }
 
     /// A worker of the daemon before was to stop what it ran, and has ended; `noted`: what it says may still run. This one does not begin where it was to

@@ -169,7 +169,7 @@ impl Worker {
             node,
             flag: lease.as_ref().map(|part| Flag::new(now, part.pause.clone())).unwrap_or_default(),
             leaves_running: false,
-            has_last_word: false,
+            has_last_word: lease.as_ref().is_some_and(|part| part.has_last_word),
             secures_until: None,
             // A watchdog stops nothing: it would wait for ever to have done so.
             must_stop: role != Role::Watchdog && lease.as_ref().is_some_and(|part| part.must_stop),
@@ -273,7 +273,7 @@ impl Worker {
                     _ => None,
                 };
                 let goodbye = ending.goodbye_until.filter(|_| !self.base.guardian.is_vital());
-                [touch, goodbye, self.base.secures_until].into_iter().flatten().min()
+                [touch, goodbye, self.base.secures_until, self.greets_until()].into_iter().flatten().min()
             }
             (None, Duty::Watchdog { .. } | Duty::Init) => None,
             (None, Duty::Primary(primary)) => Some(primary.next_deadline(&self.base)),

@@ -120,7 +120,6 @@ pub(crate) fn answer(lock: &Path, next: Succession, number: u64) {
     let word = match next {
         Succession::GoesOn => "goes on",
         Succession::GoesOnNow => "goes on now",
-        Succession::IsGivenUp => "give it up",
         Succession::IsStopped => "stop it",
     };
     // It may have ended in this moment; if not, it is told again.
@@ -209,7 +208,6 @@ fn parse_answer(line: &str) -> Option<(Succession, u64)> {
     let next = match word {
         "goes on" => Succession::GoesOn,
         "goes on now" => Succession::GoesOnNow,
-        "give it up" => Succession::IsGivenUp,
         "stop it" => Succession::IsStopped,
         _ => return None,
     };
@@ -275,12 +273,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let lock = directory.path().join("pid.web");
         let meeting = Meeting::open(&lock, &waiting(7)).unwrap();
-        for (number, next) in [
-            (1, Succession::GoesOn),
-            (2, Succession::IsStopped),
-            (3, Succession::GoesOnNow),
-            (4, Succession::IsGivenUp),
-        ] {
+        for (number, next) in [(1, Succession::GoesOn), (2, Succession::IsStopped), (3, Succession::GoesOnNow)] {
             answer(&lock, next, number);
             assert_eq!(meeting.answer().await, next);
             assert!(tokio::time::timeout(LOOK_EVERY * 5, meeting.answer()).await.is_err());

@@ -16,7 +16,8 @@ impl Supervisor {
     /// An operator wants the resource on another node, or on this one; answered when it is there, or why it is not.
     pub(crate) fn switch_over(&mut self, cx: &mut Context<'_>, conn: ConnId, to: Option<String>) {
         let is_here = to.as_deref() == Some(self.peers.me());
-        match self.begin_switchover(cx.now, conn, is_here) {
+        let target = if is_here { Ok(()) } else { self.has_target(cx.now, to.as_deref()) };
+        match target.and_then(|()| self.begin_switchover(cx.now, conn, is_here)) {
             Ok(switchover) => {
                 self.switchover = Some(switchover);
                 self.order(cx, Order::HandOver(to));
@@ -25,6 +26,21 @@ impl Supervisor {
                 cx.out.push(Action::Reply { conn, message: SwitchoverReply::refused(why).encode(), keep: false })
             }
         }
+    }
+
+    /// The worker of the daemon before cuts its `start` short for a switchover, and the next one would find out too late that nobody is there for it.
+    fn has_target(&self, now: Instant, to: Option<&str>) -> Result<(), String> {
+        let words = self.peers.words(now, &self.settings);
+        let mut ready = words.iter().filter(|(_, word)| {
+            (word.role, word.state) == (Role::Secondary, State::Stopped) && word.silent_for.is_none()
+        });
+        if !self.awaits_worker() || ready.any(|(node, _)| to.is_none_or(|to| to == *node)) {
+            return Ok(());
+        }
+        let who = to.map_or("no secondary has".to_string(), |to| alloc::format!("{to} has not"));
+        Err(alloc::format!(
+            "{who} said that it is ready since hastmon was restarted here: if it is, try again in a moment"
+        ))
     }
 
     pub(super) fn begin_switchover(&mut self, now: Instant, conn: ConnId, is_here: bool) -> Result<Switchover, String> {

@@ -135,6 +135,7 @@ impl Cluster {
             pause,
             must_stop: false,
             is_to_end: false,
+            has_last_word: false,
             hand_over: None,
             has_held: false,
             voters_before: None,

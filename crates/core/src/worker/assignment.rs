@@ -62,6 +62,9 @@ impl Assignment {
             (Order::MustStop, Some(part)) => part.must_stop = true,
             (Order::Fenced { node, .. }, Some(part)) => part.unasked = Some(Unasked::Off(node)),
             (Order::HandOver(to), Some(part)) => part.hand_over = Some(HandOver(to)),
+            (Order::LastWord { highest }, Some(part)) => {
+                (part.has_last_word, part.highest) = (true, part.highest.max(highest))
+            }
             (Order::Leave { goes_on: true, .. }, _) => return false,
             (Order::End { .. } | Order::Leave { .. }, part) => {
                 part.iter_mut().for_each(|part| (part.hand_over, part.is_to_end) = (None, true));
@@ -125,6 +128,8 @@ pub struct LeasePart {
     pub highest: u64,
     /// Before it began it was told to end, and to leave nothing running.
     pub is_to_end: bool,
+    /// It was told then that its daemon ends, and that the other one of two nodes shall know.
+    pub has_last_word: bool,
     /// What an operator has asked for before it began.
     pub hand_over: Option<HandOver>,
 }

@@ -10,6 +10,9 @@ use crate::time::{Duration, Instant};
 use crate::types::State;
 use crate::worker::members::Members;
 
+/// A call takes milliseconds. A host that has not answered within this part of a heartbeat is not waited for.
+const GREETING_PARTS: u32 = 4;
+
 impl Worker {
     /// Decides, before this worker ends, whether what runs goes on without it: only what a majority keeps its votes for, because nobody else
     /// can start that; and what a secondary has found running while it was paused.
@@ -103,9 +106,18 @@ impl Worker {
         }
     }
 
+    /// Until when a worker that ends right after its beginning waits for its first calls: what it gives back would be heard by nobody.
+    pub(super) fn greets_until(&self) -> Option<Instant> {
+        let is_due = self.base.ending.as_ref()?.goodbye_until.is_none() && !self.base.guardian.is_ending();
+        let members = self.members.as_deref().filter(|members| is_due && members.is_greeting())?;
+        let has_news = matches!(self.duty, Duty::Primary(_)) && members.epoch().is_some() || self.base.has_last_word;
+        let waits = has_news && !self.base.leaves_running && self.base.secures_until.is_none();
+        waits.then(|| members.began() + self.base.heartbeat() / GREETING_PARTS)
+    }
+
     /// What is left to do at the end, as soon as the resource is stopped.
     pub(super) fn continue_ending(&mut self, now: Instant) {
-        if self.secures_votes(now) {
+        if self.secures_votes(now) || self.greets_until().is_some_and(|until| now < until) {
             return;
         }
         let Some(ending) = &mut self.base.ending else { return };

@@ -242,6 +242,12 @@ impl Members {
         1 + self.voting().filter(|member| member.heard.is_some()).count()
     }
 
+    /// Whether a node is being called for the first time.
+    pub(crate) fn is_greeting(&self) -> bool {
+        let is_first = |member: &Member| member.in_touch.is_none() && member.unreached.why().is_none();
+        self.list.iter().any(|member| matches!(member.link, Link::Connecting(_)) && is_first(member))
+    }
+
     /// Whether all nodes that vote are in reach.
     pub(crate) fn hears_all(&self) -> bool {
         self.reachable() >= self.claim.voters().len()

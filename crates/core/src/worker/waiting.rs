@@ -81,7 +81,7 @@ impl Worker {
             && self.base.is_calling(Hook::Start)
             && !self.base.is_calling(Hook::Stop)
         {
-            self.base.stop_now(now, "it is to be handed over");
+            self.base.stop_now(now, "the next daemon is told to end it, or to hand it over");
         }
         // Cut short, it would have to begin again.
         let is_busy = [Hook::Start, Hook::Stop].into_iter().any(|hook| self.base.is_calling(hook));
@@ -93,9 +93,6 @@ impl Worker {
             Some(Succession::GoesOn | Succession::GoesOnNow) if !is_busy => {
                 self.base.leaves_running = true;
                 self.end(now, Farewell::AsOrdered, "the next worker goes on", EndMode::Orphaned);
-            }
-            Some(Succession::IsGivenUp) => {
-                self.end(now, Farewell::AsOrdered, "the next daemon is told to give it up", EndMode::Orphaned);
             }
             Some(Succession::IsStopped) => {
                 self.base.comes_again = true;

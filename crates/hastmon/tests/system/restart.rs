@@ -188,8 +188,10 @@ fn restarted_in_a_start() -> Lab {
 #[test]
 fn such_a_start_is_cut_short_for_a_switchover() {
     let lab = restarted_in_a_start();
-    let moved = lab.ctl("a", &["switchover", "res"]);
-    assert_eq!((moved.code, lab.running("b")), (0, 1), "{moved:?}");
+    let refused = lab.ctl("a", &["switchover", "res", "w"]);
+    assert_eq!((refused.code, lab.count("a", "stop res")), (1, 0), "{refused:?}");
+    wait_for("b is connected again, and gets it", || lab.ctl("a", &["switchover", "res"]).code == 0);
+    assert_eq!((lab.running("b"), lab.count("a", "begun") <= 2), (1, true));
     lab.assert_never_two();
 }
 
@@ -202,6 +204,7 @@ fn such_a_start_is_cut_short_for_another_role_and_for_the_end_of_the_daemon() {
     let lab = restarted_in_a_start();
     lab.stop("a");
     lab.wait_status("b", "primary", "run");
+    assert!(lab.log_text("b").contains("the lease was given back"), "{}", lab.log_text("b"));
     lab.assert_never_two();
 }
 

@@ -91,6 +91,17 @@ fn it_ends_with_its_lease_whoever_may_come() {
 }
 
 #[test]
+fn a_worker_that_is_to_end_before_it_begins_keeps_the_last_word_of_its_daemon() {
+    use crate::worker::{Assignment, Order};
+
+    let primary = crate::testing::assignment(Role::Primary, "");
+    let mut next = Assignment { lease: Some(LeasePart::default()), ..primary };
+    assert!(next.hear(Order::LastWord { highest: 9 }));
+    assert!(!next.hear(Order::Leave { reason: "stop".to_string(), goes_on: false }));
+    assert_eq!(next.lease.map(|part| (part.has_last_word, part.highest, part.is_to_end)), Some((true, 9, true)));
+}
+
+#[test]
 fn a_start_that_is_under_way_is_let_end_before_the_next_worker_goes_on() {
     let mut cluster = alone();
     cluster.bench.script = None;
