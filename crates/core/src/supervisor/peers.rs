@@ -371,6 +371,10 @@ impl Peers {
             }
             // Its own last word.
             Said::Fenced { node: off, epoch } if off == node => {
+                // It may have heard that more are in force here, and go by those when it is back.
+                if self.voter.as_ref().is_some_and(|voter| voter.voters().len() > 2) {
+                    return News::Nothing;
+                }
                 self.fence.note_end(&node, true);
                 News::Left { node, epoch }
             }

@@ -22,6 +22,23 @@ fn fencing() -> DaemonBench {
     bench
 }
 
+#[test]
+fn the_last_word_of_the_other_one_does_not_count_where_three_nodes_are_still_in_force() {
+    use crate::lease::{Voters, record::Record};
+
+    for in_force in [&["a", "b"][..], &["a", "b", "c"]] {
+        let mut bench = DaemonBench::without_record(crate::testing::lease::lease_config(&["b"], "", ""));
+        let voters = Voters::new(in_force.iter().map(ToString::to_string));
+        let record = Record { holder: "a".into(), epoch: 3, hold: s(0), voters, kept: false, kept_for: None };
+        bench.give(Input::RecordFound { resource: RESOURCE.to_string(), found: Ok(Some(record)) });
+        bench.set_role(Role::Secondary);
+        let b = bench.peer("b", Role::Secondary, 100, State::Stopped);
+        bench.said(b, &crate::wire::peer::Said::Fenced { node: "b".to_string(), epoch: 3 });
+        let stands_in = bench.orders().iter().any(|order| matches!(order, crate::worker::Order::Fenced { .. }));
+        assert_eq!(stands_in, in_force.len() == 2);
+    }
+}
+
 fn calls_again(bench: &mut DaemonBench) {
     assert!(is_called(bench, &alone()), "the script is not called");
 }
