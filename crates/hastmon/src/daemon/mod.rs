@@ -341,7 +341,7 @@ impl Shell {
     /// An event of the core.
     fn tell(&mut self, daemon: &Daemon, resource: Option<&str>, event: Event) {
         if matches!(event, Event::RoleChanged { .. }) {
-            self.names_due = self.names_due.min(clock::now() + roles::GATHER);
+            self.names_due = self.names_due.min(roles::due(daemon.resources().len()));
         }
         if looks::may_be_of_parts(&event) {
             self.parts_changed.notify_one();

@@ -15,8 +15,13 @@ use crate::os::clock;
 const LONGEST_RESTART: Duration = Duration::from_secs(90);
 /// So it is written again after this time.
 const RENEW_EVERY: Duration = Duration::from_secs(10);
-/// A change is noted after this time, with all others until then: each note has all resources.
-pub(super) const GATHER: Duration = Duration::from_millis(100);
+/// A change is noted after this time for each resource, with all others until then: each note has all of them.
+const GATHER_EACH: Duration = Duration::from_micros(100);
+
+/// When a change is noted that happens now, among so many resources.
+pub(super) fn due(resources: usize) -> Instant {
+    clock::now() + GATHER_EACH * u32::try_from(resources).unwrap_or_default()
+}
 
 #[derive(Debug)]
 pub(super) struct Note {
