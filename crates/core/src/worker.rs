@@ -81,6 +81,8 @@ pub struct Worker {
     early_handover: Option<assignment::HandOver>,
     /// This secondary is to ask the primary for the resource, as soon as it is ready for it.
     fetches_until: Option<Instant>,
+    /// The end waits until then for calls that are under way.
+    greets_until: Option<Instant>,
     /// The main daemon is gone, and this primary waits for the next one.
     waits: Option<Waits>,
 }
@@ -173,6 +175,7 @@ impl Worker {
             secures_until: None,
             // A watchdog stops nothing: it would wait for ever to have done so.
             must_stop: role != Role::Watchdog && lease.as_ref().is_some_and(|part| part.must_stop),
+            hands_over: false,
             is_again,
             next_link: 1,
             reported: None,
@@ -210,6 +213,7 @@ impl Worker {
             handover: None,
             early_handover,
             fetches_until: None,
+            greets_until: None,
             waits: None,
         })
     }
@@ -273,7 +277,7 @@ impl Worker {
                     _ => None,
                 };
                 let goodbye = ending.goodbye_until.filter(|_| !self.base.guardian.is_vital());
-                [touch, goodbye, self.base.secures_until, self.greets_until()].into_iter().flatten().min()
+                [touch, goodbye, self.base.secures_until, self.greets_until].into_iter().flatten().min()
             }
             (None, Duty::Watchdog { .. } | Duty::Init) => None,
             (None, Duty::Primary(primary)) => Some(primary.next_deadline(&self.base)),
@@ -344,6 +348,7 @@ impl Worker {
         }
         self.mind_hand_over(now);
         self.mind_fetch(now);
+        self.base.hands_over = self.handover.is_some() || self.early_handover.is_some();
         if self.base.ending.is_none() {
             match &mut self.duty {
                 Duty::Primary(primary) => {

@@ -65,7 +65,6 @@ impl Assignment {
             (Order::LastWord { highest }, Some(part)) => {
                 (part.has_last_word, part.highest) = (true, part.highest.max(highest))
             }
-            (Order::Leave { goes_on: true, .. }, _) => return false,
             (Order::End { .. } | Order::Leave { .. }, part) => {
                 part.iter_mut().for_each(|part| (part.hand_over, part.is_to_end) = (None, true));
                 return false;
@@ -126,7 +125,7 @@ pub struct LeasePart {
     pub counts: Counts,
     /// The highest epoch that the workers before have heard of: a node that is cut off now may have held it.
     pub highest: u64,
-    /// Before it began it was told to end, and to leave nothing running.
+    /// Before it began it was told to end.
     pub is_to_end: bool,
     /// It was told then that its daemon ends, and that the other one of two nodes shall know.
     pub has_last_word: bool,

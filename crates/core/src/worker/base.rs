@@ -61,6 +61,8 @@ pub(crate) struct Base {
     pub(super) secures_until: Option<Instant>,
     /// A `stop` has failed or was never carried out, so the pause does not count.
     pub(crate) must_stop: bool,
+    /// It is being found out whether the resource can be handed over: it is not started meanwhile.
+    pub(crate) hands_over: bool,
     /// That a `stop` has failed is known already.
     pub(super) is_again: bool,
     pub(super) next_link: u64,

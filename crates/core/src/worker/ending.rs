@@ -106,18 +106,28 @@ impl Worker {
         }
     }
 
-    /// Until when a worker that ends right after its beginning waits for its first calls: what it gives back would be heard by nobody.
-    pub(super) fn greets_until(&self) -> Option<Instant> {
-        let is_due = self.base.ending.as_ref()?.goodbye_until.is_none() && !self.base.guardian.is_ending();
-        let members = self.members.as_deref().filter(|members| is_due && members.is_greeting())?;
-        let has_news = matches!(self.duty, Duty::Primary(_)) && members.epoch().is_some() || self.base.has_last_word;
-        let waits = has_news && !self.base.leaves_running && self.base.secures_until.is_none();
-        waits.then(|| members.began() + self.base.heartbeat() / GREETING_PARTS)
+    /// Whether the end waits for a call: what this worker gives back, and its last word, would not be heard by who needs that. It may just have begun, or
+    /// the daemon of the other node has.
+    fn greets(&mut self, now: Instant) -> bool {
+        let (Some(ending), Some(members)) = (&self.base.ending, &mut self.members) else { return false };
+        let keeps_lease = self.base.successor.as_deref() == Some(&self.base.node);
+        let gives_back = matches!(self.duty, Duty::Primary(_)) && members.holds(now) && !keeps_lease;
+        let has_news = (gives_back || self.base.has_last_word) && !self.base.leaves_running;
+        if !has_news || ending.goodbye_until.is_some() || self.base.guardian.is_ending() {
+            self.greets_until = None;
+            return false;
+        }
+        if self.greets_until.is_none() && !members.hears_a_runner() {
+            members.call_missing(&mut self.base);
+        }
+        let until = *self.greets_until.get_or_insert(now + self.base.heartbeat() / GREETING_PARTS);
+        self.greets_until.take_if(|_| now >= until || !members.is_greeting());
+        self.greets_until.is_some()
     }
 
     /// What is left to do at the end, as soon as the resource is stopped.
     pub(super) fn continue_ending(&mut self, now: Instant) {
-        if self.secures_votes(now) || self.greets_until().is_some_and(|until| now < until) {
+        if self.secures_votes(now) || self.greets(now) {
             return;
         }
         let Some(ending) = &mut self.base.ending else { return };

@@ -242,10 +242,16 @@ impl Members {
         1 + self.voting().filter(|member| member.heard.is_some()).count()
     }
 
-    /// Whether a node is being called for the first time.
+    /// Whether a node is being called: for the first time, or while none is in reach that could run the resource.
     pub(crate) fn is_greeting(&self) -> bool {
         let is_first = |member: &Member| member.in_touch.is_none() && member.unreached.why().is_none();
-        self.list.iter().any(|member| matches!(member.link, Link::Connecting(_)) && is_first(member))
+        let matters = |member: &Member| is_first(member) || !self.hears_a_runner();
+        self.list.iter().any(|member| matches!(member.link, Link::Connecting(_)) && matters(member))
+    }
+
+    /// Whether a node is in reach that runs the resource, or could.
+    pub(crate) fn hears_a_runner(&self) -> bool {
+        self.list.iter().any(|member| matches!(member.role(), Some(Role::Primary | Role::Secondary)))
     }
 
     /// Whether all nodes that vote are in reach.
@@ -329,7 +335,7 @@ impl Members {
     }
 
     /// Calls those that are not connected, or by old settings.
-    fn call_missing(&mut self, base: &mut Base) {
+    pub(crate) fn call_missing(&mut self, base: &mut Base) {
         for member in self.list.iter_mut().filter(|member| member.is_outdated && member.next.is_none()) {
             member.call_next(base);
         }

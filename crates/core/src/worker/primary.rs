@@ -389,7 +389,7 @@ impl Primary {
 
     /// The decision to start.
     fn may_start(&self, now: Instant, base: &Base, members: Option<&Members>) -> MayStart {
-        if !self.wants_start || base.is_busy() {
+        if !self.wants_start || base.is_busy() || base.hands_over {
             return MayStart::NotAsked;
         }
         let wait = match members {

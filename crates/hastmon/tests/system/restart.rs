@@ -191,7 +191,7 @@ fn such_a_start_is_cut_short_for_a_switchover() {
     let refused = lab.ctl("a", &["switchover", "res", "w"]);
     assert_eq!((refused.code, lab.count("a", "stop res")), (1, 0), "{refused:?}");
     wait_for("b is connected again, and gets it", || lab.ctl("a", &["switchover", "res"]).code == 0);
-    assert_eq!((lab.running("b"), lab.count("a", "begun") <= 2), (1, true));
+    assert_eq!((lab.running("b"), lab.count("a", "begun")), (1, 1));
     lab.assert_never_two();
 }
 
@@ -206,6 +206,29 @@ fn such_a_start_is_cut_short_for_another_role_and_for_the_end_of_the_daemon() {
     lab.wait_status("b", "primary", "run");
     assert!(lab.log_text("b").contains("the lease was given back"), "{}", lab.log_text("b"));
     lab.assert_never_two();
+}
+
+#[test]
+fn such_a_start_holds_up_no_end_of_the_daemon_during_a_pause() {
+    let lab = restarted_in_a_start();
+    lab.ctl("a", &["pause", "res"]);
+    assert!(lab.ctl("a", &["status"]).stdout.contains("paused"));
+    lab.stop("a");
+}
+
+#[test]
+fn a_primary_that_is_stopped_is_heard_by_a_standby_that_was_restarted_a_moment_before() {
+    // So long that no heartbeat comes between.
+    let lab = Plan::new(&["a", "b"]).lease().set("heartbeat_interval", "20").loopback();
+    lab.start_all();
+    lab.role("b", "secondary");
+    lab.role("a", "primary");
+    wait_for("a has both votes", || lab.running("a") == 1 && lab.res("a").says("lease").contains("2 of 2"));
+    assert_eq!((lab.ctl("b", &["leave"]).code, lab.ended("b")), (0, 0));
+    lab.start("b");
+    lab.wait_status("b", "secondary", "stopped");
+    lab.stop("a");
+    lab.wait_status("b", "primary", "run");
 }
 
 #[test]
