@@ -14,8 +14,10 @@ use std::sync::OnceLock;
 
 use hastmon_core::config::{Config, Resource};
 use hastmon_core::daemon::{Action, Caller, ConnId, Daemon, Input as DaemonInput, PeerProtocol, WorkerId};
-use hastmon_core::event::{Event, GiveUp, RoleReason};
+use hastmon_core::event::{Event, RoleReason};
+use hastmon_core::guardian::{Brief, Charge};
 use hastmon_core::supervisor::{MAX_HALF_OPEN, Supervisor, WorkerExit};
+use hastmon_core::tenure::{OriginalAction, OriginalInput, SessionEvent, SessionId};
 use hastmon_core::time::{Duration, Instant};
 use hastmon_core::types::{Role, State};
 use hastmon_core::wire::frame::{self, CONTROL_LIMIT, NETWORK_LIMIT, Version};
@@ -23,8 +25,8 @@ use hastmon_core::wire::nv::List;
 use hastmon_core::wire::request::{Request, Via};
 use hastmon_core::wire::session::Answer;
 use hastmon_core::wire::signature::Signature;
-use hastmon_core::worker::{Farewell, LinkId, Order, RemoteReport, Report, ToDaemon};
 
+use super::guardians::Guardians;
 use super::input::Input;
 
 const SECRET: &str = "hunter2hunter2";
@@ -118,12 +120,13 @@ struct World {
     last_id: u64,
     open: BTreeMap<ConnId, Open>,
     workers: BTreeMap<WorkerId, Worker>,
+    guardians: Guardians,
     /// Tokens that were given to somebody, and the one that somebody presents now.
     tokens: Vec<(ConnId, [u8; 16])>,
     presented: Option<[u8; 16]>,
-    /// Connections that were handed over, and those of them that are served, by resource.
-    links: Vec<(WorkerId, LinkId)>,
-    served: BTreeMap<String, LinkId>,
+    /// Connections with originals, and those of them that are served, by resource.
+    links: Vec<(WorkerId, SessionId)>,
+    served: BTreeMap<String, (WorkerId, SessionId)>,
     /// The configuration is being read.
     is_loading: bool,
     is_resolved: bool,
@@ -147,6 +150,7 @@ impl World {
             last_id: 0,
             open: BTreeMap::new(),
             workers: BTreeMap::new(),
+            guardians: Guardians::default(),
             tokens: Vec::new(),
             presented: None,
             links: Vec::new(),
@@ -189,10 +193,11 @@ impl World {
                 self.hear(input, list);
             }
             9 => self.operate(input),
-            10 => self.report(input),
+            10 => self.hear_original(input),
             11 => {
                 let id = self.some_worker(input);
-                self.tell(DaemonInput::WorkerStarted(id, 4711));
+                self.hear_guardian(id, Some((input.byte() % 3).into()));
+                self.tell(DaemonInput::HeardOut(id));
             }
             12 => self.end_worker(input),
             13 => self.resolve(input),
@@ -317,7 +322,14 @@ impl World {
             _ => false,
         };
         self.check_roles(&before, &may);
+        let served = actions.iter().find_map(|action| match action {
+            Action::Serve { worker, link, from, .. } => Some((*worker, *link, from.text.clone())),
+            _ => None,
+        });
         self.carry_out(actions);
+        if let Some((id, link, from)) = served {
+            self.tell(DaemonInput::Original(id, OriginalInput::PrimaryConnected { link, from }));
+        }
     }
 
     /// hastmonctl says something.
@@ -346,43 +358,39 @@ impl World {
         input.one_of(&known).unwrap_or_else(|| WorkerId(input.byte().into()))
     }
 
-    fn report(&mut self, input: &mut Input<'_>) {
-        let id = self.some_worker(input);
-        if input.flag() {
-            let link = input.one_of(&self.links).unwrap_or_else(|| (id, LinkId(input.int64())));
-            self.links.retain(|known| *known != link);
-            self.served.retain(|_, served| *served != link.1);
-            return self.tell(DaemonInput::Worker(link.0, ToDaemon::PrimaryGone(link.1)));
-        }
-        let remote = match input.byte() % 4 {
-            0 => RemoteReport::Connected(false),
-            1 => RemoteReport::Connected(true),
-            2 => RemoteReport::Polled(None, State::Unknown),
-            _ => RemoteReport::Polled(Some(Role::Primary), State::Run),
+    /// Something comes over a connection with an original.
+    fn hear_original(&mut self, input: &mut Input<'_>) {
+        let Some((id, link)) = input.one_of(&self.links) else { return };
+        let (state, seq) = (input.one_of(&State::ALL).unwrap_or_default(), input.byte().into());
+        let said = match input.byte() % 6 {
+            0 => OriginalInput::Heartbeat { link, seq },
+            1 => OriginalInput::PrimaryLost { link, why: "gone".into() },
+            2 => OriginalInput::Polled { link, answer: Ok((input.one_of(&Role::ALL).unwrap_or(Role::Init), state)) },
+            3 => OriginalInput::Link(link, SessionEvent::Up),
+            4 => OriginalInput::Link(link, SessionEvent::Answer { seq, state: Ok(state) }),
+            _ => OriginalInput::Link(link, SessionEvent::Refused { message: "no".into(), priority: Some(0) }),
         };
-        let state = input.one_of(&State::ALL).unwrap_or_default();
-        let remotes = vec![remote; input.below(3)];
-        let report = Report {
-            state,
-            attempts: input.byte().into(),
-            remotes,
-            ended: 0,
-            lease: None,
-            lateness: None,
-            statuses: Vec::new(),
-            failures: Vec::new(),
-        };
-        self.tell(DaemonInput::Worker(id, ToDaemon::Report(Box::new(report))));
+        self.tell(DaemonInput::Original(id, said));
     }
 
-    /// A worker ends, told or not. Nobody becomes primary by that.
+    /// Whether it had something to say.
+    fn hear_guardian(&mut self, id: WorkerId, code: Option<i32>) -> bool {
+        match self.guardians.hear(self.now, id, code) {
+            Some(DaemonInput::WorkerExited(id, exit)) => self.finish_worker(id, exit),
+            Some(heard) => self.tell(heard),
+            None => return false,
+        }
+        true
+    }
+
+    /// A worker does all that it was told, or dies. Nobody becomes primary by that.
     fn end_worker(&mut self, input: &mut Input<'_>) {
         let id = self.some_worker(input);
-        let outranked = GiveUp::Outranked { remote: "b".into(), theirs: 1, ours: 2 };
         let exit = match input.byte() % 8 {
-            0 | 1 => WorkerExit::Farewell(Farewell::AsOrdered),
-            2 => WorkerExit::Farewell(Farewell::GaveUp(GiveUp::StartsFailed(5))),
-            3 => WorkerExit::Farewell(Farewell::GaveUp(outranked)),
+            0..=3 => {
+                while self.hear_guardian(id, None) {}
+                return;
+            }
             4 => WorkerExit::Code(i32::from(input.byte())),
             5 => WorkerExit::Signal(9),
             6 => WorkerExit::Code(75),
@@ -393,8 +401,9 @@ impl World {
 
     fn finish_worker(&mut self, id: WorkerId, exit: WorkerExit) {
         self.workers.remove(&id);
+        self.guardians.remove(id);
         self.links.retain(|(worker, _)| *worker != id);
-        self.served.retain(|_, link| self.links.iter().any(|(_, known)| known == link));
+        self.served.retain(|_, (worker, _)| *worker != id);
         self.change_roles(|world| world.tell(DaemonInput::WorkerExited(id, exit)), |_, new| new != Role::Primary);
     }
 
@@ -424,7 +433,8 @@ impl World {
                 | DaemonInput::Refused(..)
                 | DaemonInput::Stranger(..)
                 | DaemonInput::Hangup
-                | DaemonInput::Worker(_, ToDaemon::Report(_) | ToDaemon::PrimaryGone(_))
+                | DaemonInput::Account(..)
+                | DaemonInput::Original(..)
                 | DaemonInput::ReloadFailed { .. }
         );
         let before: Vec<_> = self.daemon.resources().iter().map(snapshot).collect();
@@ -485,6 +495,7 @@ impl World {
         assert!(actions.len() <= MAX_ACTIONS * (RESOURCES.len() + 1), "{} actions", actions.len());
         for action in actions {
             assert!(!self.exited, "{action:?} after the end");
+            self.guardians.carry_out(self.now, &action);
             match action {
                 Action::Reply { conn, message, keep } => self.reply(conn, &message, keep),
                 Action::FindRecord(_) | Action::RecordNames(_) => {}
@@ -492,33 +503,25 @@ impl World {
                 | Action::Tell { .. }
                 | Action::Record { .. }
                 | Action::RecordPause { .. }
-                | Action::OpenTrunk(..)
-                | Action::SayOnTrunk { .. }
-                | Action::CloseTrunk(_)
+                | Action::OpenLink(..)
+                | Action::SayOnLink(..)
+                | Action::CloseLink(_)
                 | Action::Check(..)
                 | Action::Fence { .. }
                 | Action::EndFence { .. }
-                | Action::Carry { .. }
+                | Action::AdoptWorker(..)
                 | Action::EndCheck(_) => panic!("{action:?} among originals"),
                 Action::Close(conn) => assert!(self.open.remove(&conn).is_some(), "{conn:?} is closed already"),
-                Action::StartWorker { id, assignment } => {
-                    self.use_id(id.0);
-                    let (resource, role) = (assignment.resource.name, assignment.role);
-                    assert!(
-                        self.workers.values().all(|worker| worker.resource != resource),
-                        "two workers for {resource}"
-                    );
-                    assert!(role != Role::Init || assignment.changed_from.is_some(), "a worker for nothing");
-                    self.workers.insert(id, Worker { resource, role, told_to_end: false });
+                Action::StartWorker { id, charge } => self.start(id, *charge),
+                Action::Brief(id, brief) => self.brief(id, &brief),
+                Action::Original(id, OriginalAction::Connect(link, _) | OriginalAction::Poll(link, _)) => {
+                    self.links.push((id, link))
                 }
-                Action::Order { id, order } => {
-                    let worker = self.workers.get_mut(&id).expect("a worker that lives");
-                    let is_last = matches!(order, Order::Leave { .. });
-                    assert!(!worker.told_to_end || is_last, "{order:?} to a worker that ends");
-                    worker.told_to_end |= is_last || matches!(order, Order::End { .. });
+                Action::Original(id, OriginalAction::Disconnect(link)) => {
+                    self.links.retain(|known| *known != (id, link));
+                    self.served.retain(|_, served| *served != (id, link));
                 }
-                Action::HearOut(_) => panic!("among originals no worker is replaced for its silence"),
-                Action::KillWorker(id) => assert!(self.workers.get(&id).is_some_and(|worker| worker.told_to_end)),
+                Action::HearOut(id) | Action::KillWorker(id) => assert!(self.workers.contains_key(&id)),
                 Action::Serve { worker, link, from, asks, answers, resuid: _ } => {
                     self.use_id(link.0);
                     let to = self.workers.get(&worker).expect("a worker that lives");
@@ -531,14 +534,14 @@ impl World {
                     }
                     let is_due = |(conn, token): &(ConnId, _)| *conn == asks && Some(*token) == self.presented;
                     assert!(self.tokens.iter().any(is_due), "handed over without a token");
-                    self.served.insert(to.resource.clone(), link);
+                    self.served.insert(to.resource.clone(), (worker, link));
                     self.links.push((worker, link));
                 }
                 Action::LoadConfig => {
                     assert!(!self.is_loading && !self.is_stopping);
                     self.is_loading = true;
                 }
-                Action::Adopt => {}
+                Action::Adopt | Action::Deadline(..) | Action::Statuses(..) | Action::Original(..) => {}
                 Action::Event(_, event) => check_event(&event),
                 // It is not told more in fact.
                 Action::Leave => {}
@@ -549,6 +552,22 @@ impl World {
             }
         }
         self.check();
+    }
+
+    fn start(&mut self, id: WorkerId, Charge { resource, role, first, .. }: Charge) {
+        self.use_id(id.0);
+        let resource = resource.name;
+        assert!(self.workers.values().all(|worker| worker.resource != resource), "two workers for {resource}");
+        assert!(role != Role::Init || !first.commands.is_empty(), "a worker for nothing");
+        self.workers.insert(id, Worker { resource, role, told_to_end: false });
+        self.brief(id, &first);
+    }
+
+    fn brief(&mut self, id: WorkerId, brief: &Brief) {
+        let worker = self.workers.get_mut(&id).expect("a worker that lives");
+        let is_ending = brief.will.as_ref().map_or(worker.told_to_end, |will| will.is_ending);
+        assert!(is_ending || !worker.told_to_end, "{brief:?} to a worker that ends");
+        worker.told_to_end = is_ending;
     }
 
     /// What must hold after each step.
@@ -614,7 +633,7 @@ impl World {
             }
             if let Some((&id, worker)) = self.workers.first_key_value() {
                 assert!(worker.told_to_end, "{id:?} goes on");
-                self.finish_worker(id, WorkerExit::Farewell(Farewell::AsOrdered));
+                while self.hear_guardian(id, None) {}
             } else {
                 self.now = self.daemon.next_deadline().expect("something to wait for");
                 self.tell(DaemonInput::Timer);

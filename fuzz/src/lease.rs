@@ -6,34 +6,31 @@
 //! - the highest epoch that a voter tells of never goes back, and no answer with a vote leaves before its record is written;
 //! - whatever was said, both come to their end.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::OnceLock;
 
 use hastmon_core::config::Config;
-use hastmon_core::daemon::{
-    Action, Caller, Checked, ConnId, Daemon, Input as DaemonInput, PeerProtocol, TrunkId, WorkerId,
-};
+use hastmon_core::daemon::{Action, Caller, Checked, ConnId, Daemon, Input as DaemonInput, LinkId, Loss, PeerProtocol};
 use hastmon_core::fence::Missed;
 use hastmon_core::hooks::{Exit, Hook};
 use hastmon_core::lease::record::NotFound;
 use hastmon_core::lease::{Ask, Grant, Kind, Refusal, Release, Terms, Verdict, Voters};
-use hastmon_core::names::Names;
 use hastmon_core::pause::Pause;
-use hastmon_core::rest::{Carried, Duties, Held, Session};
 use hastmon_core::supervisor::WorkerExit;
+use hastmon_core::tenure::{Assignment, Farewell, Finding, LeasePart, Order, SessionEvent, SessionId};
 use hastmon_core::time::{Duration, Instant};
 use hastmon_core::types::{Role, State};
-use hastmon_core::wire::peer::{Heard, Hello, Said};
+use hastmon_core::wire::bundle::{self, Bundle, Item};
+use hastmon_core::wire::nv::List;
+use hastmon_core::wire::peer::{Heard, Hello, Said, Welcome};
 use hastmon_core::wire::request::{Request, Via};
-use hastmon_core::wire::trunk::{Greeting, Sessions};
-use hastmon_core::worker::{
-    Action as WorkerAction, Assignment, Farewell, Input as WorkerInput, LeasePart, LeaseReport, LinkEvent, LinkId,
-    Order, Report, ToDaemon, Worker,
-};
 
+use super::guardians::Guardians;
 use super::input::Input;
+use super::joined::{Action as WorkerAction, Input as WorkerInput, Worker};
 
+mod called;
 mod daemon;
 mod worker;
 
@@ -139,21 +136,30 @@ fn release(input: &mut Input<'_>, of: String) -> Release {
     Release { node: of, epoch: number(input), successor, reserve: span(input), was_held: input.flag() }
 }
 
-fn carried(now: Instant, input: &mut Input<'_>) -> Option<Carried> {
-    input.flag().then(|| Carried { epoch: number(input), until: now + span(input) })
-}
-
-fn duties(input: &mut Input<'_>) -> Duties {
-    let address = "tcp4://192.0.2.2".parse().expect("an address");
-    let sessions = vec![Session { address, number: input.byte().into() }];
-    let held = |input: &mut Input<'_>| Held { ask: ask(input, "a".to_string()), lease: span(input), majority: 2 };
-    let lease = input.flag().then(|| held(input));
-    Duties {
-        sessions,
-        beats: (input.byte() % 4).into(),
-        lease,
-        status: input.flag().then_some(0),
-        status_beats: (input.byte() % 4).into(),
+/// Any answer to the beat `asked`, whose question was of this round.
+fn heard(input: &mut Input<'_>, asked: u64, round: u64) -> Heard {
+    let bound = input.flag().then(|| node(input));
+    Heard {
+        seq: if input.byte().is_multiple_of(16) { number(input) } else { asked },
+        role: role(input),
+        priority: input.int32(),
+        state: state(input),
+        verdict: input.flag().then(|| verdict(input, round)),
+        bound,
+        bound_for: span(input),
+        epoch: number(input),
+        voters: voters(input).digest(),
+        in_force: voters(input).digest(),
+        no_fetch: input.byte().is_multiple_of(16).then(|| input.text()),
+        bound_kept: false,
+        bound_holds: false,
+        waits_for_turn: input.flag(),
+        is_forced: input.flag(),
+        pause: None,
+        misses: input
+            .flag()
+            .then(|| Vec::from([Missed { node: node(input), epoch: number(input), is_fenced: input.flag() }])),
+        unfit: Default::default(),
     }
 }
 

@@ -6,10 +6,15 @@
 
 mod config;
 mod daemon;
+mod guardians;
 mod input;
+#[path = "../../crates/core/src/testing/worker.rs"]
+mod joined;
 mod lease;
 mod wire;
 mod worker;
+
+use hastmon_core as machines;
 
 pub use config::config;
 pub use daemon::daemon;

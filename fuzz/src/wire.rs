@@ -4,6 +4,7 @@ use std::fmt::Debug;
 use std::net::SocketAddr;
 
 use hastmon_core::lease::record::Record;
+use hastmon_core::wire::bundle::Bundle;
 use hastmon_core::wire::frame::{self, CONTROL_LIMIT, HEADER_SIZE, Header, HeaderError, NETWORK_LIMIT, Version};
 use hastmon_core::wire::nv::{DecodeError, List};
 use hastmon_core::wire::peer::{Heard, Hello, Said, Welcome};
@@ -161,6 +162,7 @@ pub fn peer(data: &[u8]) {
         survives(list, Welcome::decode, Welcome::encode);
         survives(list, |list| Said::decode(list, "b"), Said::encode);
         survives(list, Heard::decode, Heard::encode);
+        survives(list, Bundle::decode, Bundle::encode);
         if let Ok(hello) = Hello::decode(list) {
             assert!(hello.common_protocol().is_none_or(|protocol| protocol == 1));
         }

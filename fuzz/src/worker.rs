@@ -1,4 +1,4 @@
-//! A worker in each role, and a process around it that runs its hooks and holds its connections. What must hold whatever happens:
+//! A tenure with its guardian in each role, and a world around them that runs hooks and holds connections. What must hold whatever happens:
 //!
 //! - one hook at a time, but for those that were sent KILL, of which there are few; nothing is sent to a hook that has ended;
 //! - `start` is asked of a primary alone, no more than `attempts` times in vain, never when it has begun to end, and never while a remote
@@ -14,16 +14,15 @@ use std::sync::OnceLock;
 use hastmon_core::config::{Address, Config, Resource};
 use hastmon_core::event::Event;
 use hastmon_core::hooks::{Exit, Hook, KILL_GRACE, MAX_LEFT_OVER, MAX_LEFT_OVER_FOR_STOP, MAX_WAITING, TERM_GRACE};
-use hastmon_core::names::Names;
+use hastmon_core::tenure::{
+    Assignment, Farewell, Finding, Order, OriginalAction, OriginalInput, RemoteReport, Report, SessionEvent, SessionId,
+};
 use hastmon_core::time::{Duration, Instant};
 use hastmon_core::types::{Role, State};
 use hastmon_core::wire::session::Refusal;
-use hastmon_core::worker::{
-    Action, Assignment, Farewell, Input as WorkerInput, LinkEvent, LinkId, Order, OriginalAction, OriginalInput,
-    RemoteReport, Report, ToDaemon, Worker,
-};
 
 use super::input::Input;
+use super::joined::{Action, Input as WorkerInput, Worker};
 
 const STEPS_MS: [u64; 8] = [0, 1, 100, 500, 1_000, 2_000, 10_000, 120_000];
 /// Steps of one run: longer ones find nothing that this many do not.
@@ -105,7 +104,7 @@ struct World {
     last_link: u64,
     last_served: u64,
     processes: BTreeMap<u64, Process>,
-    links: BTreeMap<LinkId, Link>,
+    links: BTreeMap<SessionId, Link>,
     /// Remotes whose last answer to a poll was "secondary".
     secondaries: BTreeSet<String>,
     starts_in_vain: u32,
@@ -138,7 +137,7 @@ impl World {
                 in_haste: false,
                 is_again: false,
                 is_one_of_many: true,
-                names: Names::default(),
+                adopted: None,
             },
         );
         let mut world = Self {
@@ -233,9 +232,9 @@ impl World {
         self.tell(WorkerInput::HookExited { id, exit, output: Vec::new() });
     }
 
-    fn some_link(&self, input: &mut Input<'_>) -> LinkId {
+    fn some_link(&self, input: &mut Input<'_>) -> SessionId {
         let known: Vec<_> = self.links.keys().copied().collect();
-        input.one_of(&known).unwrap_or_else(|| LinkId(input.byte().into()))
+        input.one_of(&known).unwrap_or_else(|| SessionId(input.byte().into()))
     }
 
     /// The other side of a connection says something, or the connection is gone.
@@ -246,34 +245,34 @@ impl World {
             (Some(Link::Connecting(address)), 0..=3) => {
                 let up = Link::Up(address.clone(), 0, State::Unknown);
                 self.links.insert(link, up);
-                self.tell(WorkerInput::Link(link, LinkEvent::Up));
+                self.tell(WorkerInput::Link(link, SessionEvent::Up));
             }
             (Some(Link::Up(_, asked, said)), how @ 0..=4) => {
                 let seq = if how == 4 { input.int64() } else { *asked };
                 if seq <= *asked {
                     *said = state;
                 }
-                self.tell(WorkerInput::Link(link, LinkEvent::Answer { seq, state: Ok(state) }));
+                self.tell(WorkerInput::Link(link, SessionEvent::Answer { seq, state: Ok(state) }));
             }
             (Some(Link::Served), 0..=5) => {
                 self.tell(WorkerInput::Original(OriginalInput::Heartbeat { link, seq: input.int64() }))
             }
             (_, 5) => {
                 let state = Err(i16::from_le_bytes(input.array()));
-                self.tell(WorkerInput::Link(link, LinkEvent::Answer { seq: input.int64(), state }));
+                self.tell(WorkerInput::Link(link, SessionEvent::Answer { seq: input.int64(), state }));
             }
             (_, 6) => {
                 self.links.retain(|id, known| *id != link || matches!(known, Link::Served | Link::Poll(_)));
                 let priority = input.one_of(&[None, Some(0), Some(9), Some(10), Some(11), Some(-1)]).flatten();
                 let message = if input.flag() { Refusal::Busy.to_string() } else { input.text() };
-                self.tell(WorkerInput::Link(link, LinkEvent::Refused { message, priority }));
+                self.tell(WorkerInput::Link(link, SessionEvent::Refused { message, priority }));
             }
             (Some(Link::Served), _) => {
                 self.tell(WorkerInput::Original(OriginalInput::PrimaryLost { link, why: input.text() }))
             }
             _ => {
                 self.links.retain(|id, known| *id != link || matches!(known, Link::Served | Link::Poll(_)));
-                let event = if input.flag() { LinkEvent::Silent } else { LinkEvent::Failed };
+                let event = if input.flag() { SessionEvent::Silent } else { SessionEvent::Failed };
                 self.tell(WorkerInput::Link(link, event(input.text())));
             }
         }
@@ -281,7 +280,7 @@ impl World {
 
     fn connect_primary(&mut self, input: &mut Input<'_>) {
         self.last_served += 1;
-        let link = LinkId(self.last_served);
+        let link = SessionId(self.last_served);
         self.links.insert(link, Link::Served);
         let from = input.one_of(&["tcp4://192.0.2.2", "tcp4://192.0.2.3", "elsewhere"]).unwrap_or_default();
         self.tell(WorkerInput::Original(OriginalInput::PrimaryConnected { link, from: from.into() }));
@@ -319,18 +318,13 @@ impl World {
                 Action::RunHook(call) => self.run(call.id, call.hook),
                 Action::Watch { .. } => {}
                 Action::Say(..)
-                | Action::Tell(ToDaemon::Ask(_))
-                | Action::Tell(ToDaemon::Release(_))
-                | Action::Tell(ToDaemon::Won(_))
-                | Action::Tell(ToDaemon::HandOverRefused(_))
-                | Action::Tell(ToDaemon::PauseHeard(_))
+                | Action::Original(OriginalAction::Connect(..) | OriginalAction::Disconnect(_))
+                | Action::Tell(Finding::Ask(_))
+                | Action::Tell(Finding::Release(_))
+                | Action::Tell(Finding::Won(_))
+                | Action::Tell(Finding::HandOverRefused(_))
+                | Action::Tell(Finding::PauseHeard(_))
                 | Action::FenceMyself
-                | Action::Tell(ToDaemon::MayRest(_))
-                | Action::Tell(ToDaemon::Awaits(_))
-                | Action::Tell(ToDaemon::Alive)
-                | Action::Tell(ToDaemon::Woke)
-                | Action::Await(_)
-                | Action::Bequeath(_)
                 | Action::Reboot => panic!("{action:?} among originals"),
                 Action::TerminateHook(id) => {
                     assert!(self.processes.contains_key(&id), "TERM for a hook that has ended")
@@ -360,9 +354,9 @@ impl World {
                 Action::Original(OriginalAction::Complain(address)) => {
                     assert!(self.role == Role::Watchdog && self.secondaries.contains(&address.text));
                 }
-                Action::Tell(ToDaemon::Complained) => assert_eq!(self.role, Role::Watchdog),
-                Action::Tell(ToDaemon::PrimaryGone(_)) => assert_eq!(self.role, Role::Secondary),
-                Action::Tell(ToDaemon::Report(report)) => self.check_report(&report),
+                Action::Tell(Finding::Complained) => assert_eq!(self.role, Role::Watchdog),
+                Action::Tell(Finding::PrimaryGone(_)) => assert_eq!(self.role, Role::Secondary),
+                Action::Tell(Finding::Report(report)) => self.check_report(&report),
                 Action::Event(event) => self.note(&event),
                 Action::Exit(farewell) => self.exit(farewell),
             }
@@ -399,7 +393,7 @@ impl World {
         self.links.values().any(|link| matches!(link, Link::Up(_, _, said) if states.contains(said)))
     }
 
-    fn open(&mut self, link: LinkId, address: &Address, kind: Link) {
+    fn open(&mut self, link: SessionId, address: &Address, kind: Link) {
         let same = |known: &Link| match known {
             Link::Connecting(other) | Link::Up(other, ..) | Link::Poll(other) => other == address,
             Link::Served => false,
@@ -456,7 +450,7 @@ impl World {
             self.finish_hook(id, Exit::Signal(9));
         }
         self.end(true);
-        let resource = self.worker.resource();
+        let resource = self.worker.guardian.resource();
         let grace = TERM_GRACE + KILL_GRACE;
         // What runs is ended first; then `stop` and what checks it, three times at most; then the farewell to the script.
         let longest = settings().iter().map(|one| one.start_timeout.max(one.stop_timeout)).max().unwrap_or_default();

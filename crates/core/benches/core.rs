@@ -78,7 +78,6 @@ mod figures {
             is_forced: false,
             misses: Some(Vec::new()),
             pause: None,
-            session: None,
             unfit: Unfit::default(),
         }
     }

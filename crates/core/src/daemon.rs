@@ -1,5 +1,5 @@
 //! The main daemon: what happens to it goes to whom it concerns, and what follows for a resource is decided by its [`Supervisor`]. In the folder live
-//! those who hear callers (`requests.rs`, `nodes.rs`) and those who mind all resources at once (`reloads.rs`, `turns.rs`, `keeper.rs`, `leaving.rs`).
+//! those who hear callers (`requests.rs`, `nodes.rs`) and those who mind all resources at once (`reloads.rs`, `turns.rs`, `links.rs`, `leaving.rs`).
 //! None of them has an opinion about the role of a resource.
 //!
 //! [`Input`]s with the time go in, [`Action`]s come out: these two are the vocabulary between the daemon's decisions and its process.
@@ -13,9 +13,11 @@ use crate::event::Event;
 use crate::rate_limit::RateLimit;
 use crate::succession::{Earlier, Found};
 use crate::supervisor::{Common, Context, Supervisor, WorkerExit};
+use crate::tenure;
 use crate::time::{Duration, Instant};
-use crate::ways::{self, Reporter, Ways};
-use crate::worker::to_daemon::ToDaemon;
+use crate::told::explain::refusal;
+use crate::ways::{self, Ways};
+use crate::wire::nv::List;
 
 pub(crate) mod action;
 mod backlog;
@@ -25,9 +27,9 @@ mod connections;
 pub(crate) mod ids;
 pub(crate) mod input;
 mod inquiries;
-mod keeper;
 mod known;
 mod leaving;
+pub(crate) mod links;
 mod nodes;
 mod operators;
 mod originals;
@@ -38,15 +40,14 @@ mod reloads;
 mod renames;
 mod requests;
 mod resources;
-mod trunks;
+pub(crate) mod routines;
 pub(crate) mod turns;
 
-pub use action::{Action, Probe, TrunkCall};
+pub use action::{Action, LinkCall, Loss, Probe};
 pub use caller::{Caller, Operator};
-use connections::{Session, Trunk};
-pub use ids::{ConnId, TrunkId, WorkerId};
+use connections::Connections;
+pub use ids::{ConnId, LinkId, WorkerId};
 pub use input::{Checked, Input};
-use keeper::Keeper;
 use leaving::STOPPING;
 pub use operators::MAX_ASKED;
 use pass::Pass;
@@ -71,12 +72,10 @@ pub struct Daemon {
     stopping: bool,
     /// When one more resource is ended, then.
     next_leaves: Instant,
+    /// It was told then to leave what runs to the next daemon.
+    makes_way_since: Option<Instant>,
     peers: PeerProtocol,
-    /// Where the connections of protocol 1 belong.
-    sessions: BTreeMap<ConnId, Session>,
-    /// Main daemons of other nodes that speak for workers that rest.
-    trunks: BTreeMap<ConnId, Trunk>,
-    keeper: Keeper,
+    connections: Connections,
     common: Common,
     /// What was found at the start, of resources that have not been taken up since.
     earlier: BTreeMap<String, Earlier>,
@@ -118,6 +117,9 @@ impl Daemon {
         seed: u64,
         found: Found,
     ) -> (Self, Vec<Action>) {
+        let common = Common::new(seed, found.names.clone());
+        #[cfg(test)]
+        let common = Common { is_whole: found.is_whole, ..common };
         let mut daemon = Self {
             config: Config { resources: Vec::new(), ..config.clone() },
             digest: 0,
@@ -129,11 +131,10 @@ impl Daemon {
             reloads: Reloads::default(),
             stopping: false,
             next_leaves: now,
+            makes_way_since: None,
             peers,
-            sessions: BTreeMap::new(),
-            trunks: BTreeMap::new(),
-            keeper: Keeper::default(),
-            common: Common::new(seed, found.names.clone()),
+            connections: Connections::default(),
+            common,
             earlier: found.sorted(),
             waiting: Vec::new(),
             room: Ok(()),
@@ -143,9 +144,11 @@ impl Daemon {
         };
         let mut out = Vec::new();
         let mut pass = Pass { now, out: &mut out };
+        daemon.adopt_removed(&mut pass, &config);
         daemon.apply(&mut pass, config);
         daemon.end_forgotten(&mut pass);
         daemon.give_turns(&mut pass);
+        daemon.settle(&mut pass);
         (daemon, out)
     }
 
@@ -160,19 +163,11 @@ impl Daemon {
         self.note_lateness(now, &mut out);
         let mut pass = Pass { now, out: &mut out };
         self.hear(&mut pass, input);
-        let mut cx = Context { now, common: &mut self.common, out: pass.out };
-        // What has waited for a worker that wakes now comes before the orders of this turn.
-        self.keeper.deliver(&mut cx);
-        self.keeper.on_timer(&mut self.resources, &mut cx);
-        self.resources.due(now).for_each(|supervisor| supervisor.on_timer(&mut cx));
-        self.answer_waiting(&mut pass);
-        self.forget_gone(&mut pass);
-        self.leave_some(&mut pass);
-        self.give_turns(&mut pass);
-        self.wake_resting(&mut pass);
-        self.forget_closed(&out);
+        self.settle(&mut pass);
         if self.stopping && self.resources.is_empty() {
             out.push(Action::Exit);
+        } else if self.has_made_way(now) {
+            out.push(Action::Leave);
         }
         #[expect(clippy::result_large_err, reason = "no error: the other actions, which pass as they are")]
         let split = |action| match action {
@@ -208,7 +203,12 @@ impl Daemon {
             Input::PauseRecorded { resource, id, result } => {
                 self.named(pass, &resource, |supervisor, cx| supervisor.on_pause_recorded(cx, id, result));
             }
-            Input::Worker(id, said) => self.hear_worker(pass, id, said),
+            Input::Account(id, account) => self.of(pass, id, |supervisor, cx| supervisor.on_account(cx, account)),
+            Input::Original(id, said) => {
+                self.of(pass, id, |supervisor, _| supervisor.tell(now, tenure::Input::Original(said)))
+            }
+            #[cfg(test)]
+            Input::Worker(id, finding) => self.of(pass, id, |supervisor, cx| supervisor.on_finding(cx, id, finding)),
             Input::HeardOut(id) => self.of(pass, id, |supervisor, cx| supervisor.on_heard_out(cx, id)),
             Input::FenceLooked { resource, node, cut_off } => {
                 if cut_off.is_some() {
@@ -228,20 +228,11 @@ impl Daemon {
                 }
             }
             Input::WorkerStarted(id, pid) => self.on_worker_started(pass, id, pid),
-            Input::TrunkUp(id) => {
-                self.keeper.on_trunk_up(
-                    &self.resources,
-                    &mut Context { now, common: &mut self.common, out: pass.out },
-                    id,
-                );
-            }
-            Input::TrunkSaid(id, message) => self.on_trunk_said(pass, id, &message),
-            Input::TrunkLost(id) => self.keeper.trunks.on_lost(now, id, pass.out),
+            Input::LinkUp(id, welcome) => self.common.links.on_up(id, &welcome, pass.out),
+            Input::LinkSaid(id, message) => self.on_answer(pass, id, &message),
+            Input::LinkLost(id, loss) => self.common.links.on_lost(now, id, loss),
             Input::Way(by, report) => self.on_way(pass, by, report),
-            Input::Checked(checked) => {
-                let ended = checked.iter();
-                ended.for_each(|checked| self.keeper.on_checked(&self.resources, now, checked, pass.out));
-            }
+            Input::Checked(all) => all.into_iter().for_each(|checked| self.on_checked(pass, checked)),
             Input::WorkerExited(id, exit) => self.on_worker_exited(pass, id, exit),
             Input::Resolved(name, found) => self.on_resolved(pass, name, found),
             Input::NamesRecorded(result) => self.on_names_recorded(&result),
@@ -254,21 +245,6 @@ impl Daemon {
             Input::Reload(config) => self.on_config(pass, *config),
             Input::ReloadFailed { why, report } => self.on_reload_failed(pass, why, Some(report)),
             Input::Stop => self.on_stop(pass),
-        }
-    }
-
-    fn hear_worker(&mut self, pass: &mut Pass<'_>, id: WorkerId, said: ToDaemon) {
-        match said {
-            ToDaemon::MayRest(duties) => {
-                let mut cx = Context { now: pass.now, common: &mut self.common, out: pass.out };
-                self.keeper.on_may_rest(&mut self.resources, &mut cx, id, duties);
-            }
-            ToDaemon::Woke => self.keeper.wake(pass.now, id, pass.out),
-            ToDaemon::HandOverRefused(why) => self.of(pass, id, |supervisor, cx| {
-                let why = crate::told::explain::refusal(cx.now, supervisor, why);
-                supervisor.on_hand_over_refused(cx, why);
-            }),
-            other => self.of(pass, id, |supervisor, cx| supervisor.hear_worker(cx, id, other)),
         }
     }
 
@@ -305,13 +281,13 @@ impl Daemon {
 
     fn on_worker_exited(&mut self, pass: &mut Pass<'_>, id: WorkerId, exit: WorkerExit) {
         self.pids.remove(&id);
-        self.keeper.on_worker_exit(id, pass.out);
+        self.common.links.close_all(id);
         self.of(pass, id, |supervisor, cx| supervisor.on_worker_exit(cx, id, exit));
     }
 
-    fn on_way(&mut self, pass: &mut Pass<'_>, by: Reporter, report: ways::Report) {
+    fn on_way(&mut self, pass: &mut Pass<'_>, by: LinkId, report: ways::Report) {
         let all = self.resources.iter().map(Supervisor::settings);
-        let is_there = |by| has_reporter(&self.resources, &self.keeper, by);
+        let is_there = |by| self.common.links.has(by);
         let told = self.ways.on_report(pass.now, (by, report), all, is_there);
         pass.out.extend(told.map(|event| Action::Event(None, event)));
     }
@@ -343,19 +319,86 @@ impl Daemon {
         }
     }
 
-    /// Whoever is told something by now does not rest any more.
-    fn wake_resting(&mut self, pass: &mut Pass<'_>) {
-        self.keeper.deliver(&mut Context { now: pass.now, common: &mut self.common, out: pass.out });
-        for id in self.keeper.take_woken() {
-            self.resources.touch_worker(id).into_iter().for_each(|supervisor| supervisor.on_woken(pass.now));
+    /// All that follows from an input, and from the time. What is said to other nodes leaves last, and together.
+    fn settle(&mut self, pass: &mut Pass<'_>) {
+        let now = pass.now;
+        for _ in 0..MAX_STEPS {
+            for ((id, session), event) in core::mem::take(&mut self.common.links.news) {
+                self.of(pass, id, |supervisor, _| supervisor.tell(now, tenure::Input::Link(session, event)));
+            }
+            let mut cx = Context { now, common: &mut self.common, out: pass.out };
+            self.resources.due(now).for_each(|supervisor| supervisor.on_timer(&mut cx));
+            while let Some((due, all)) = self.common.routines.take_due(now) {
+                all.into_iter().for_each(|id| self.calmly(pass, id, |supervisor, cx| supervisor.repeat(cx, id, due)));
+            }
+            for (id, why) in core::mem::take(&mut self.common.refusals) {
+                self.of(pass, id, |supervisor, cx| supervisor.on_hand_over_refused(cx, refusal(now, supervisor, why)));
+            }
+            self.forget_gone(pass);
+            self.leave_some(pass);
+            self.forget_gone(pass);
+            self.give_turns(pass);
+            if self.resources.next_deadline().is_none_or(|at| at > now) {
+                self.common.links.flush(now, pass.out);
+                if self.common.links.news.is_empty() {
+                    break;
+                }
+            }
         }
-        self.forget_gone(pass);
+        self.common.links.flush(now, pass.out);
+        self.answer_waiting(pass);
+        self.connections.pack(pass.out);
+    }
+
+    /// Another node has answered over a link.
+    fn on_answer(&mut self, pass: &mut Pass<'_>, link: LinkId, message: &List) {
+        for (id, began, is_same) in self.common.links.on_said(pass.now, link, message, pass.out) {
+            self.calmly(pass, id, |supervisor, cx| {
+                if is_same {
+                    supervisor.on_same_answer(cx, id, began);
+                } else {
+                    supervisor.wake(cx, None);
+                }
+                !is_same
+            });
+        }
+    }
+
+    fn on_checked(&mut self, pass: &mut Pass<'_>, checked: Checked) {
+        if let Some(id) = self.common.routines.checks.end(pass.now, checked.id) {
+            self.calmly(pass, id, |supervisor, cx| supervisor.on_checked(cx, checked));
+        }
+    }
+
+    /// A step of a routine. The resource is looked at again only if that says so.
+    fn calmly(
+        &mut self,
+        pass: &mut Pass<'_>,
+        id: WorkerId,
+        step: impl FnOnce(&mut Supervisor, &mut Context<'_>) -> bool,
+    ) {
+        let mut cx = Context { now: pass.now, common: &mut self.common, out: pass.out };
+        if self.resources.prolong_of(id).is_some_and(|supervisor| step(supervisor, &mut cx)) {
+            self.resources.touch_worker(id);
+        }
+    }
+
+    /// The resource of a guardian.
+    pub fn resource_of(&self, id: WorkerId) -> Option<&Supervisor> {
+        self.resources.of_worker(id)
     }
 
     /// When [`handle`](Self::handle) wants to be called with [`Input::Timer`] at the latest.
     pub fn next_deadline(&self) -> Option<Instant> {
         let waiting = self.waiting.iter().map(|waits| waits.until);
-        let others = [self.keeper.next_deadline(), self.floods.next_deadline(), self.leaves_at()].into_iter().flatten();
+        let others = [
+            self.common.links.next_deadline(),
+            self.common.routines.next_deadline(),
+            self.floods.next_deadline(),
+            self.leaves_at(),
+        ]
+        .into_iter()
+        .flatten();
         self.resources.next_deadline().into_iter().chain(waiting).chain(others).min()
     }
 
@@ -374,17 +417,12 @@ impl Daemon {
         self.find(name).map(|(_, supervisor)| supervisor)
     }
 
-    /// For simulator and tests: as if the workers of other resources had all turns to be woken until then.
-    pub fn crowd(&mut self, until: Instant) {
-        while self.common.pace.may_tell(until) || self.common.pace.may_wake(until) {}
-    }
-
     fn of_worker<'a>(&'a mut self, pass: &'a mut Pass<'_>, id: WorkerId) -> Option<(&'a mut Supervisor, Context<'a>)> {
         let supervisor = self.resources.touch_worker(id)?;
         Some((supervisor, Context { now: pass.now, common: &mut self.common, out: pass.out }))
     }
 
-    /// Has the resource of a worker act, as long as it is its worker.
+    /// Has the resource of a guardian act, as long as it is its guardian.
     fn of(&mut self, pass: &mut Pass<'_>, id: WorkerId, act: impl FnOnce(&mut Supervisor, &mut Context<'_>)) {
         if let Some((supervisor, mut cx)) = self.of_worker(pass, id) {
             act(supervisor, &mut cx);
@@ -419,13 +457,8 @@ impl Daemon {
     }
 }
 
-/// Whether somebody that has reported a lost way is still there.
-fn has_reporter(resources: &Resources, keeper: &Keeper, by: Reporter) -> bool {
-    match by {
-        Reporter::Worker(id) => resources.of_worker(id).is_some(),
-        Reporter::Trunk(id) => keeper.trunks.is_up(id),
-    }
-}
+/// Steps in one turn, each of which follows from the one before. A takeover has half a dozen; what is left over is due at once.
+const MAX_STEPS: usize = 32;
 
 /// Names of one kind of change that are told: more do not help to see what happened.
 const MAX_NAMES: usize = 10;

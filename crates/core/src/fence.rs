@@ -2,7 +2,7 @@
 //! majority of the nodes. Of two nodes there is no majority without the other: there it is the other one, whatever it held.
 //!
 //! Every daemon notes who has its vote and when it heard whom, and says with each answer whom it misses (`Fence::missed`). The node that takes
-//! over counts that ([`Testimony`]) and decides here. All of it lives in the main daemon, so that a call outlives the worker that wanted it; nothing
+//! over counts that ([`Testimony`]) and decides here. All of it lives in the supervisor, so that a call outlives the tenure that wanted it; nothing
 //! of it is on disk.
 
 use alloc::boxed::Box;
@@ -28,14 +28,14 @@ use rivals::Rivals;
 /// After a call that failed there is a pause, twice as long each time: what a switch that restarts takes, and no more lines in the log than are read.
 const FIRST_PAUSE: Duration = Duration::from_secs(5);
 const LONGEST_PAUSE: Duration = Duration::from_secs(60);
-/// A worker reports at every second heartbeat at least.
+/// A tenure reports at every second heartbeat at least.
 const REPORT_BEATS: u32 = 2;
 /// Who wakes later than by this part of a lease was asleep, and has heard nobody meanwhile.
 const LATE_PARTS: u32 = 8;
 /// Answers within this part of a heartbeat are one moment: each would be a report of its own.
 const ROUND_PARTS: u32 = 4;
 
-/// What a worker has heard of the other nodes, for its main daemon.
+/// What a tenure has heard of the other nodes, for its supervisor.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Testimony {
     /// When each has answered last.
@@ -61,7 +61,7 @@ struct MissedBy {
     is_fenced: bool,
 }
 
-/// Another node, as a worker knows it.
+/// Another node, as a tenure knows it.
 pub(crate) struct Witness<'a> {
     pub(crate) node: &'a str,
     /// Since when there is a connection to it.
@@ -137,7 +137,7 @@ fn missed_by_older(heard: &Heard, settings: &Resource) -> Vec<Missed> {
     holder.map(|node| Missed { node: node.clone(), epoch: heard.epoch, is_fenced: false }).collect()
 }
 
-/// Another node, as the main daemon knows it.
+/// Another node, as the supervisor knows it.
 #[derive(Debug, Default)]
 struct Other {
     /// When it was heard last, or from when on it is listened for.
@@ -230,7 +230,7 @@ impl View<'_> {
         answered.filter(|(witness, at)| *at >= since && is_sure(witness) && self.voters.contains(witness)).count()
     }
 
-    /// How many of these count. While the nodes are changed a worker hears some that do not vote here yet.
+    /// How many of these count. While the nodes are changed a tenure hears some that do not vote here yet.
     fn count(&self, nodes: Option<&Vec<String>>) -> usize {
         nodes.into_iter().flatten().filter(|node| self.voters.contains(node)).count()
     }
@@ -250,7 +250,7 @@ pub(crate) struct Fence {
     /// Boxed: a map sets room aside for eleven.
     others: BTreeMap<String, Box<Other>>,
     looked: Instant,
-    /// When the worker has testified last.
+    /// When the tenure has testified last.
     told: Instant,
     /// After a silence what comes first may have waited here, as long as this process stood still: what counts comes later.
     trusted_from: Instant,
@@ -279,7 +279,7 @@ impl Fence {
         }
     }
 
-    /// Its worker beats to this node, or says that it ends.
+    /// Its tenure beats to this node, or says that it ends.
     pub(crate) fn note_end(&mut self, node: &str, has_left: bool) {
         self.others.get_mut(node).into_iter().for_each(|other| other.has_left = has_left);
     }
@@ -299,17 +299,17 @@ impl Fence {
         self.others.values_mut().for_each(|other| other.heard = now);
     }
 
-    /// The daemon of a node has turned the worker away: that host is well, whatever its file lacks.
+    /// The daemon of a node has turned the tenure away: that host is well, whatever its file lacks.
     pub(crate) fn note_refusal(&mut self, now: Instant, is_refused_by: impl Fn(&str) -> bool) {
         self.others.iter_mut().filter(|(node, _)| is_refused_by(node)).for_each(|(_, other)| other.heard = now);
     }
 
-    /// The worker has reported. When others have answered is true however old it is.
+    /// The tenure has reported. When others have answered is true however old it is.
     pub(crate) fn note_report(&mut self, now: Instant, settings: &Resource, testimony: &Testimony) {
         for (node, at) in &testimony.answered {
             self.heard(*at, node, false);
         }
-        // The first one may have waited long for the worker of the daemon before, which alone has heard the answers meanwhile.
+        // The first one may have waited long for the tenure of the daemon before, which alone has heard the answers meanwhile.
         if self.told == Instant::default() {
             self.wake(now);
         }
@@ -319,7 +319,7 @@ impl Fence {
         self.told = now;
     }
 
-    /// Whether what it has reported may still be so: one that stands still, or rests, does not know.
+    /// Whether what it has reported may still be so: a calm one does not know.
     pub(crate) fn is_told(&self, now: Instant, settings: &Resource) -> bool {
         now >= self.trusted_from && self.is_recent(now, settings)
     }
@@ -328,12 +328,12 @@ impl Fence {
         now.since(self.told) <= settings.heartbeat_interval * REPORT_BEATS
     }
 
-    /// Somebody is to be fenced, or being fenced: that takes a worker that is awake.
+    /// Somebody is to be fenced, or being fenced: that takes a tenure that is awake.
     pub(crate) fn is_busy(&self) -> bool {
         self.jobs.values().any(|job| !matches!(job.stage, Stage::Off(_)))
     }
 
-    /// The worker has rested, and nobody but a holder speaks to this daemon by itself at every heartbeat.
+    /// The resource has been calm, and nobody but a holder speaks to this daemon by itself at every heartbeat.
     pub(crate) fn wake(&mut self, now: Instant) {
         self.others.values_mut().filter(|other| other.epoch.is_none()).for_each(|other| other.heard = now);
     }

@@ -1,318 +1,299 @@
-//! The guardian of one resource: it runs the hooks that it is told to run, and ends the resource when its [`Permit`] does.
-//!
-//! It knows no role, no other node and no vote. Whoever lends the lease speaks to it by permits alone. Safety rests on two promises: the lender is bound
-//! beyond `until` + `budget`, and by then the guardian has ended the resource or said that it could not, whatever it is told meanwhile.
-//!
-//! ```text
-//! Open     a new permit: Open.   `until` passes, or `close`: Ending
-//! Ending   `stop`; from `until` on `kill`, behind no other hook. Checked and tried again.   Stopped, or no try left: Closed
-//! Closed   nothing is started any more.   `close`: Ending
-//! ```
+//! The guardian of one resource, which administrators know as its worker: the process `hastmon: web (primary)`. It runs the hooks that its daemon tells it
+//! to run, and ends the resource when its [`Permit`] does (`runner.rs`). It has no connection, no key and no opinion: without a daemon it does what the
+//! last [`Will`] says.
 
+pub(crate) mod charge;
+mod io;
+pub(crate) mod runner;
+pub(crate) mod words;
+
+use alloc::boxed::Box;
+use alloc::string::String;
 use alloc::vec::Vec;
 
-use crate::config::Resource;
-use crate::hooks::{Exit, Finished, Hook, HookAction, HookQueue, Limits, Outcome, Reason};
-use crate::lease::Budget;
-use crate::lease::rules::{Rule, is_off};
+pub use charge::{Charge, Parting};
+pub use io::{Action, Input};
+use runner::{Runner, Step};
+pub use words::{Account, Brief, Command, Deed, Heritage, Is, Permit, Waiting, Will};
+
+use crate::config::{Resource, StopFailure};
+use crate::event::Event;
+use crate::failures::said_by_parts;
+use crate::guardian::words::RESTART_TIME;
+use crate::hardware_watchdog::{self, Guarded};
+use crate::hooks::{Exit, Finished, Hook, HookAction, REPORT_AFTER};
+use crate::lease::FOR_EVER;
+use crate::started::Started;
 use crate::time::{Duration, Instant};
+use crate::types::{Role, State};
 
-/// A `stop` that fails is called at most this often: after that somebody must look.
-pub(crate) const LAST_STOP_TRIES: u32 = 3;
-/// The pause between these calls: what is short for a moment (processes, memory) may be there again.
-pub(crate) const LAST_STOP_PAUSE: Duration = Duration::from_secs(1);
-const EXPIRED: &str = "the lease is over";
-
-/// The right to run the resource on this node.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Permit {
-    /// `None`: the lease is that of an earlier worker, which may have given it back. What runs goes on; nothing is started.
-    pub(crate) epoch: Option<u64>,
-    /// The resource may run until then.
-    pub(crate) until: Instant,
-    /// Its end after that.
-    pub(crate) budget: Budget,
-}
-
-/// What the guardian wants done or told.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Deed {
-    Hook(HookAction),
-    /// The resource is being stopped.
-    Stopping,
-    /// It has ended.
-    Closed,
-    /// It may still run when another node starts it. `is_news`: that was not said before.
-    Failed {
-        is_news: bool,
-    },
-}
-
-#[derive(Debug, Default)]
-enum Stage {
-    #[default]
-    Open,
-    Ending(Tries),
-    Closed,
-}
-
-/// The tries to end the resource.
+/// The guardian of one resource.
 #[derive(Debug)]
-struct Tries {
-    since: Instant,
-    reason: Reason,
-    count: u32,
-    again_at: Option<Instant>,
-    /// The end of a permit that has been acted on. An answer that comes late may bring another one.
-    expired: Option<Instant>,
-    /// The last one was a `kill` that the script may know no more.
-    was_doubtful: bool,
+pub struct Guardian {
+    charge: Charge,
+    runner: Runner,
+    will: Will,
+    daemon: Daemon,
+    /// It exits as soon as nothing vital is under way.
+    leaves: bool,
+    /// What the daemon was told last, with the deeds since.
+    account: Account,
+    out: Vec<Action>,
 }
 
-#[derive(Debug, Default)]
-pub(crate) struct Guardian {
-    hooks: HookQueue,
-    /// Those of the configuration.
-    limits: Limits,
-    permit: Option<Permit>,
-    stage: Stage,
-    /// There is no time for a clean `stop`.
-    in_haste: bool,
-    has_failed: bool,
-    deeds: Vec<Deed>,
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Daemon {
+    There,
+    /// The next one is waited for until then, or until the permit ends.
+    Awaited(Instant),
+    Gone,
 }
 
 impl Guardian {
-    pub(crate) fn new(resource: &Resource) -> Self {
-        let limits = Limits::of(resource);
-        Self { hooks: HookQueue::new(limits), limits, ..Self::default() }
+    /// A guardian that begins. `prolonged`: see [`handle`](Self::handle). `was_killed`: the one before it has left its lock behind.
+    pub fn new(
+        now: Instant,
+        mut charge: Charge,
+        prolonged: Option<Instant>,
+        was_killed: bool,
+    ) -> (Box<Self>, Vec<Action>) {
+        let first = core::mem::take(&mut charge.first);
+        let mut guardian = Box::new(Self {
+            runner: Runner::new(&charge.resource),
+            charge,
+            will: Will::default(),
+            daemon: Daemon::There,
+            leaves: false,
+            account: Account {
+                deeds: was_killed.then_some(Deed::FollowsKilled).into_iter().collect(),
+                ..Account::default()
+            },
+            out: Vec::new(),
+        });
+        let actions = guardian.handle(now, prolonged, Input::Brief(first));
+        (guardian, actions)
     }
 
-    pub(crate) fn take_deeds(&mut self) -> Vec<Deed> {
-        core::mem::take(&mut self.deeds)
+    /// Something happened: what shall be done? `prolonged`: the last [`Deadline`](crate::daemon::Action::Deadline), read after the input has come.
+    pub fn handle(&mut self, now: Instant, prolonged: Option<Instant>, input: Input) -> Vec<Action> {
+        // Before anybody looks at the clock: a majority carries the lease, whenever this is heard.
+        let permit = if let Input::Brief(brief) = &input { brief.permit } else { self.runner.permit() };
+        let prolong = |permit: Permit| Permit { until: permit.until.max(prolonged.unwrap_or_default()), ..permit };
+        self.runner.set_permit(permit.map(prolong));
+        let is_asked = matches!(input, Input::Brief(_));
+        if is_asked {
+            (self.daemon, self.leaves) = (Daemon::There, self.leaves && self.daemon == Daemon::There);
+        }
+        self.mind_wait(now, input == Input::Dismissed);
+        match input {
+            Input::Timer | Input::Dismissed => {}
+            Input::Brief(brief) => self.obey(now, brief),
+            Input::DaemonGone => self.on_daemon_gone(now),
+            Input::HookExited { id, exit, output } => {
+                self.runner.on_exit(now, id, exit);
+                self.take_steps(output);
+            }
+            Input::FenceExited(exit, output) => self.fenced_itself(exit, output),
+            Input::Watched(enough_for) => self.account.deeds.push(Deed::Watched(enough_for)),
+            Input::Noticed => self.account.deeds.push(Deed::Noticed),
+        }
+        self.runner.on_timer(now);
+        self.take_steps(Vec::new());
+        self.finish_turn(is_asked)
     }
 
-    pub(crate) const fn hooks(&self) -> &HookQueue {
-        &self.hooks
+    /// When [`handle`](Self::handle) wants to be called with [`Input::Timer`], beside [`permit_ends`](Self::permit_ends).
+    pub fn next_deadline(&self) -> Option<Instant> {
+        let waits = if let Daemon::Awaited(until) = self.daemon { Some(until) } else { None };
+        self.runner.next_deadline().into_iter().chain(waits).min()
     }
 
-    pub(crate) const fn permit(&self) -> Option<Permit> {
-        self.permit
+    /// When it wants to be called unless the daemon has moved that on.
+    pub fn permit_ends(&self) -> Option<Instant> {
+        self.runner.permit_ends()
     }
 
-    /// The lease was won or renewed; one that is lost ends now. `None`: there is none, and nothing is guarded.
-    /// The lender waits no longer than it has promised, whatever the file says by now.
-    pub(crate) fn set_permit(&mut self, permit: Option<Permit>) {
-        self.permit = permit;
-        self.hooks.set_limits(permit.map_or(self.limits, |permit| self.limits.ending_within(permit.budget.span)));
+    /// What a daemon is told that finds this guardian. `None`: it is ending.
+    pub fn waiting(&self) -> Option<Waiting> {
+        let heritage = self.will.waits.clone().filter(|_| matches!(self.daemon, Daemon::Awaited(_)))?;
+        Some(Waiting {
+            resource: self.resource().name.clone(),
+            permit: self.permit()?,
+            heritage,
+            runs: Started::by(self.resource()),
+            is: self.runner.is(),
+        })
     }
 
-    pub(crate) fn reconfigure(&mut self, resource: &Resource) {
-        self.limits = Limits::of(resource);
-        self.set_permit(self.permit);
+    /// The permit in force.
+    pub const fn permit(&self) -> Option<Permit> {
+        self.runner.permit()
     }
 
-    pub(crate) const fn is_open(&self) -> bool {
-        matches!(self.stage, Stage::Open)
+    /// The settings in force.
+    pub fn resource(&self) -> &Resource {
+        &self.charge.resource
     }
 
-    pub(crate) const fn is_ending(&self) -> bool {
-        matches!(self.stage, Stage::Ending(_))
+    /// After how long a call that begins now is ended, for the script. The voters may have promised less than the file says by now.
+    pub fn limit_of(&self, hook: Hook) -> Duration {
+        self.runner.hooks().limits().of_hook(hook)
     }
 
-    /// The resource is being ended in haste: the next worker would have to begin that anew, and may not come in time.
-    pub(crate) fn is_vital(&self) -> bool {
-        self.is_ending() || (self.in_haste && self.hooks.has(Hook::Stop))
+    /// Whether it is known that the resource does not run here.
+    pub fn has_stopped(&self) -> bool {
+        self.will.state == State::Stopped
     }
 
-    /// Whether the permit allows a `start`.
-    pub(crate) fn may_start(&self, now: Instant) -> bool {
-        self.permit.is_some_and(|permit| permit.epoch.is_some() && now < permit.until) || is_off(Rule::StartInside)
-    }
-
-    /// When the permit has ended, if it has.
-    pub(crate) fn expired(&self, now: Instant) -> Option<Instant> {
-        self.until().filter(|until| now >= *until)
-    }
-
-    fn until(&self) -> Option<Instant> {
-        self.permit.filter(|_| !is_off(Rule::StopAtEnd)).map(|permit| permit.until)
-    }
-
-    /// Runs a hook after those before it.
-    pub(crate) fn run(&mut self, now: Instant, hook: Hook, reason: Reason) {
-        self.look_at_the_clock(now);
-        let is_in_the_way = self.is_ending() && !hook.is_notice();
-        if !is_in_the_way && (self.is_open() || hook != Hook::Start) {
-            self.queue(now, |hooks, out| hooks.push(now, hook, reason, out));
+    /// Whether the next daemon has to hear of what may run here (`leftover.rs`); `None`: as before.
+    pub fn leaves_something(&self) -> Option<bool> {
+        match (self.will.state, self.charge.role) {
+            (State::Stopped, Role::Primary | Role::Secondary) => Some(false),
+            (State::Starting | State::Run, Role::Primary) if self.charge.in_haste => Some(true),
+            _ => None,
         }
     }
 
-    /// Another node may start the resource at any moment: from now on it is killed, where the script knows how.
-    pub(crate) const fn hurry(&mut self) {
-        self.in_haste = true;
+    /// Until when what runs here will have ended, unless the lease is renewed; `None` when no lease says so.
+    pub fn guarded(&self) -> Option<Guarded> {
+        let permit = self.permit().filter(|_| self.charge.in_haste)?;
+        let renewed_before = hardware_watchdog::renewed_before(self.resource());
+        Some(Guarded { until: permit.until + permit.budget.span, renewed_before })
     }
 
-    /// The resource is known not to run.
-    pub(crate) const fn note_stopped(&mut self) {
-        (self.in_haste, self.has_failed) = (false, false);
-    }
-
-    /// Calls `stop` once, whatever hook runs.
-    pub(crate) fn stop(&mut self, now: Instant, reason: Reason) {
-        // One more try does not make it look well.
-        self.deeds.extend((!self.has_failed).then_some(Deed::Stopping));
-        let is_late = self.expired(now).is_some();
-        self.in_haste |= is_late;
-        let hook = if self.in_haste && self.may_kill() { Hook::Kill } else { Hook::Stop };
-        self.queue(now, |hooks, out| {
-            hooks.push_urgent_stop(now, hook, reason, out);
-            if is_late {
-                hooks.make_way_for_stop(now, out);
+    fn obey(&mut self, now: Instant, brief: Brief) {
+        self.account.number = brief.number;
+        // The daemon may not have heard yet that the permit has ended, and the resource with it.
+        let has_ended = self.charge.role == Role::Primary && !self.runner.is_open() && self.has_stopped();
+        if let Some(will) = brief.will.filter(|_| !has_ended) {
+            self.will = *will;
+        }
+        if self.has_stopped() && !self.runner.is_ending() {
+            self.runner.note_stopped();
+        }
+        for command in brief.commands {
+            match command {
+                Command::Close(_) if has_ended => self.account.deeds.push(Deed::Closed),
+                Command::Run(hook, reason) => self.runner.run(now, hook, reason),
+                Command::Stop(reason) => self.runner.stop(now, reason),
+                Command::Close(reason) => self.runner.close(now, reason),
+                Command::Hurry => self.runner.hurry(),
+                Command::Watch(runs) => self.out.push(Action::Watch { runs }),
+                Command::Reconfigure(resource) => {
+                    self.runner.reconfigure(&resource);
+                    self.charge.resource = resource;
+                }
+                Command::Leave => self.leaves = true,
             }
+        }
+    }
+
+    fn on_daemon_gone(&mut self, now: Instant) {
+        let runs_on = self.permit().filter(|permit| now < permit.until && self.runner.is_open());
+        let Some((permit, heritage)) = runs_on.zip(self.will.waits.as_ref()) else { return self.end_alone(now) };
+        let until = if heritage.is_forced { now + self.resource().lease.max(RESTART_TIME) } else { FOR_EVER };
+        self.daemon = Daemon::Awaited(until);
+        self.event(match self.will.kept {
+            Some((kept, of)) => Event::LeftRunning { kept, of },
+            None => Event::AwaitsDaemon { span: until.min(permit.until).since(now) },
         });
     }
 
-    /// The file may have lost its `kill_timeout` while the lender still waits no longer than that was. Then `kill` and `stop` are tried by turns.
-    fn may_kill(&self) -> bool {
-        let is_promised =
-            self.permit.is_some_and(|Permit { budget, .. }| budget.kills && budget.span < self.limits.stop);
-        self.limits.knows_kill()
-            || (is_promised && matches!(self.stage, Stage::Ending(Tries { was_doubtful: false, .. })))
-    }
-
-    /// Ends the resource: [`Deed::Closed`] or [`Deed::Failed`] follows.
-    pub(crate) fn close(&mut self, now: Instant, reason: Reason) {
-        if !self.is_ending() {
-            let expired = self.expired(now);
-            self.stage = Stage::Ending(Tries {
-                since: now,
-                reason: reason.clone(),
-                count: 1,
-                again_at: None,
-                expired,
-                was_doubtful: false,
-            });
-            self.hooks.hold_notices();
-            self.stop(now, reason);
+    /// Nobody has come in time, or nobody will.
+    fn mind_wait(&mut self, now: Instant, is_dismissed: bool) {
+        let Daemon::Awaited(until) = self.daemon else { return };
+        if is_dismissed || now >= until || self.runner.expired(now).is_some() {
+            self.end_alone(now);
         }
     }
 
-    /// The main daemon may be running the script: only a `stop` begins before [`go_on`](Self::go_on), or this time.
-    pub(crate) const fn hold(&mut self, until: Instant) {
-        self.hooks.hold(until);
+    fn end_alone(&mut self, now: Instant) {
+        (self.daemon, self.leaves) = (Daemon::Gone, true);
+        self.event(Event::DaemonGone);
+        if self.will.stops && (self.runner.is_open() || !self.has_stopped()) {
+            self.runner.close(now, "the main daemon is gone".into());
+        } else if let Some((kept, of)) = self.will.kept {
+            self.event(Event::LeftRunning { kept, of });
+        }
     }
 
-    /// Nobody else runs the script.
-    pub(crate) fn go_on(&mut self, now: Instant) {
-        self.look_at_the_clock(now);
-        self.queue(now, |hooks, out| hooks.go_on(now, out));
-    }
-
-    /// The process of a call has ended.
-    pub(crate) fn on_exit(&mut self, now: Instant, id: u64, exit: Exit) {
-        self.look_at_the_clock(now);
-        self.queue(now, |hooks, out| hooks.on_exit(now, id, exit, out));
-    }
-
-    /// Acts on the end of the permit. It comes before all news: those may have waited while this process was frozen.
-    pub(crate) fn look_at_the_clock(&mut self, now: Instant) {
-        let Some(until) = self.expired(now) else { return };
-        match &mut self.stage {
-            Stage::Open => self.close(now, EXPIRED.into()),
-            Stage::Ending(tries) if tries.expired != Some(until) => {
-                (tries.expired, tries.again_at) = (Some(until), None);
-                if self.permit.is_some_and(|permit| now >= until + permit.budget.span) {
-                    // This process was frozen. The `stop` may have worked meanwhile: no reason yet to reboot.
-                    tries.since = now;
-                }
-                if !(is_off(Rule::KillAtEnd) && self.hooks.has(Hook::Stop)) {
-                    self.stop(now, EXPIRED.into());
+    /// Does what the runner wants done. `output`: of the hook that has just ended.
+    fn take_steps(&mut self, mut output: Vec<String>) {
+        for step in self.runner.take_steps() {
+            match step {
+                Step::Hook(HookAction::Run(call)) => self.out.push(Action::RunHook(call)),
+                Step::Hook(HookAction::Terminate(id)) => self.out.push(Action::TerminateHook(id)),
+                Step::Hook(HookAction::Kill(id)) => self.out.push(Action::KillHook(id)),
+                Step::Hook(HookAction::Slow(hook)) => self.event(Event::HookSlow { hook, running_for: REPORT_AFTER }),
+                Step::Hook(HookAction::Dropped(hook)) => self.event(Event::HookDropped(hook)),
+                Step::Hook(HookAction::Finished(finished)) => self.on_finished(finished, core::mem::take(&mut output)),
+                Step::Stopping => self.on_state(State::Stopping, Deed::Stopping),
+                Step::Closed => self.on_state(State::Stopped, Deed::Closed),
+                Step::Failed { is_news } => {
+                    self.on_state(State::Failed, Deed::Failed);
+                    if is_news {
+                        self.on_stop_failure();
+                    }
                 }
             }
-            Stage::Ending(_) | Stage::Closed => {}
         }
     }
 
-    /// Acts on all times that have passed.
-    pub(crate) fn on_timer(&mut self, now: Instant) {
-        self.look_at_the_clock(now);
-        self.queue(now, |hooks, out| hooks.on_timer(now, out));
-        if self.budget_ends().is_some_and(|end| now >= end) {
-            self.fail();
+    /// The daemon tells the administrator, where there is one.
+    fn on_finished(&mut self, finished: Finished, output: Vec<String>) {
+        if self.daemon == Daemon::There {
+            return self.account.deeds.push(Deed::Finished(finished, output));
         }
-        if let Stage::Ending(tries) = &mut self.stage
-            && tries.again_at.take_if(|at| now >= *at).is_some()
-        {
-            let reason = tries.reason.clone();
-            self.stop(now, reason);
+        let (Finished { hook, outcome, took }, parts) = (finished, said_by_parts(&self.resource().exec, &output));
+        self.event(Event::HookEnded { hook, outcome, took, output, parts });
+    }
+
+    fn on_state(&mut self, new: State, deed: Deed) {
+        let old = core::mem::replace(&mut self.will.state, new);
+        self.account.deeds.push(deed);
+        if self.daemon != Daemon::There && old != new {
+            self.event(Event::StateChanged { old, new });
         }
     }
 
-    /// When [`on_timer`](Self::on_timer) wants to be called next.
-    pub(crate) fn next_deadline(&self) -> Option<Instant> {
-        let (until, again_at) = match &self.stage {
-            Stage::Open => (self.until(), None),
-            Stage::Ending(tries) => (self.until().filter(|until| tries.expired != Some(*until)), tries.again_at),
-            Stage::Closed => (None, None),
-        };
-        [until, again_at, self.budget_ends(), self.hooks.next_deadline()].into_iter().flatten().min()
-    }
-
-    /// When another node may start what this one is still ending.
-    fn budget_ends(&self) -> Option<Instant> {
-        let Stage::Ending(tries) = &self.stage else { return None };
-        // After this process was frozen past the end of its permit it is too late already, but `stop` may well work.
-        self.permit.filter(|_| !self.has_failed).map(|permit| permit.until.max(tries.since) + permit.budget.span)
-    }
-
-    fn fail(&mut self) {
-        let is_news = !core::mem::replace(&mut self.has_failed, true);
-        self.deeds.push(Deed::Failed { is_news });
-    }
-
-    /// Turns to the queue of hooks, and looks at those that have ended by that.
-    fn queue(&mut self, now: Instant, turn: impl FnOnce(&mut HookQueue, &mut Vec<HookAction>)) {
-        let (mut actions, mut ended) = (Vec::new(), Vec::new());
-        turn(&mut self.hooks, &mut actions);
-        for action in actions {
-            if let (HookAction::Finished(finished), true) = (&action, self.is_ending()) {
-                ended.push(finished.clone());
+    /// The resource may run here when another node starts it. What the administrator wants done about that needs no daemon.
+    fn on_stop_failure(&mut self) {
+        if !self.charge.is_again {
+            self.event(Event::MayStillRun);
+        }
+        let node = self.charge.node.clone();
+        match self.resource().on_stop_failure {
+            StopFailure::Log => {}
+            StopFailure::Fence => {
+                self.out.extend([Action::Event(Event::Fencing { node, is_again: false }), Action::FenceMyself])
             }
-            self.deeds.push(Deed::Hook(action));
+            StopFailure::Reboot => self.out.extend([Action::Event(Event::Rebooting), Action::Reboot]),
         }
-        ended.iter().for_each(|finished| self.on_finished(now, finished));
     }
 
-    /// A `stop` that fails is checked with `status`, and tried again.
-    fn on_finished(&mut self, now: Instant, finished: &Finished) {
-        let Stage::Ending(tries) = &mut self.stage else { return };
-        if finished.hook.ends() {
-            tries.was_doubtful = finished.hook == Hook::Kill && !self.limits.knows_kill();
+    fn fenced_itself(&mut self, exit: Exit, output: Vec<String>) {
+        let node = self.charge.node.clone();
+        self.event(match exit {
+            Exit::Code(0) => Event::Fenced { node },
+            _ => Event::FenceFailed { node, exit, output, is_again: false },
+        });
+    }
+
+    fn event(&mut self, event: Event) {
+        self.out.push(Action::Event(event));
+    }
+
+    fn finish_turn(&mut self, is_asked: bool) -> Vec<Action> {
+        let (is, deeds) = (self.runner.is(), core::mem::take(&mut self.account.deeds));
+        if self.leaves && !is.is_vital {
+            self.out.extend(self.runner.hooks().running().map(Action::KillHook));
+            self.out.push(Action::Exit);
         }
-        let is_stopped = match finished.hook {
-            Hook::Stop | Hook::Kill if finished.outcome.is_success() && !tries.was_doubtful => true,
-            // It has said that it does not know it.
-            Hook::Kill if tries.was_doubtful && !finished.outcome.is_success() => false,
-            Hook::Stop | Hook::Kill => {
-                self.in_haste = true;
-                let reason = if tries.was_doubtful { "kill has ended" } else { "stop has failed" };
-                return self.queue(now, |hooks, out| hooks.push(now, Hook::Status, reason, out));
-            }
-            Hook::Status if !self.hooks.has(Hook::Stop) => finished.outcome == Outcome::Ended(Exit::Code(1)),
-            _ => return,
-        };
-        if !is_stopped && tries.was_doubtful {
-            let reason = tries.reason.clone();
-            return self.stop(now, reason);
+        if self.daemon == Daemon::There && (is_asked || !deeds.is_empty() || is != self.account.is) {
+            self.account.is = is;
+            self.out.insert(0, Action::Tell(Account { deeds, ..self.account.clone() }));
         }
-        if !is_stopped && tries.count < LAST_STOP_TRIES {
-            (tries.count, tries.again_at) = (tries.count + 1, Some(now + LAST_STOP_PAUSE));
-            return;
-        }
-        self.stage = Stage::Closed;
-        self.queue(now, |hooks, out| hooks.release_notices(now, out));
-        if is_stopped { self.deeds.push(Deed::Closed) } else { self.fail() }
+        core::mem::take(&mut self.out)
     }
 }
 

@@ -1,7 +1,7 @@
 //! The timer of the hardware that resets this host unless it is fed (`hardware_watchdog`). It ends what no lease can end: a service on a host that
 //! has stood still as a whole, and wakes up when another node runs it.
 //!
-//! Decides for how long it may be fed. Each worker promises until when what it runs will have ended, if its lease is not renewed; the host is
+//! Decides for how long it may be fed. Each guardian promises until when what it runs will have ended, if its lease is not renewed; the host is
 //! reset by then unless the promise is kept. Feeding is the business of a process of its own, which needs nobody else.
 
 use alloc::collections::BTreeMap;
@@ -27,12 +27,12 @@ pub struct Guarded {
     pub renewed_before: Duration,
 }
 
-/// What a worker says whenever it changes.
+/// What a guardian says whenever it changes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Promise {
     /// Of which resource.
     pub resource: String,
-    /// The process of the worker: one that has a successor speaks for itself alone.
+    /// The process of the guardian: one that has a successor speaks for itself alone.
     pub worker: u32,
     /// `None`: nothing runs here, or it is somebody else's business now.
     pub guarded: Option<Guarded>,
@@ -64,7 +64,7 @@ impl Feeder {
         Self { limit, promises: BTreeMap::new() }
     }
 
-    /// A worker promises something, or has nothing to promise any more.
+    /// A guardian promises something, or has nothing to promise any more.
     pub fn hear(&mut self, Promise { resource, worker, guarded }: Promise) {
         match guarded {
             Some(guarded) => _ = self.promises.insert(resource, (worker, guarded)),

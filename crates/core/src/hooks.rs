@@ -86,6 +86,11 @@ impl Hook {
         matches!(self, Self::Stop | Self::Kill)
     }
 
+    /// Whether it is a hook of this kind. A `kill` is a `stop`, too.
+    pub(crate) fn is(self, kind: Self) -> bool {
+        self == kind || (self, kind) == (Self::Kill, Self::Stop)
+    }
+
     /// Only tells the script of something: its end changes no state.
     pub(crate) const fn is_notice(self) -> bool {
         matches!(self, Self::Connect | Self::Disconnect | Self::Complain)
@@ -141,7 +146,7 @@ impl Limits {
 /// Why a hook is called, for its environment and the log.
 pub type Reason = Cow<'static, str>;
 
-/// One call of the script; `id` is never used twice within a worker.
+/// One call of the script; `id` is never used twice within a guardian.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Call {
     /// Names the call in signals and in its exit.
@@ -240,7 +245,7 @@ impl fmt::Display for SignalName {
 }
 
 /// A hook that is over.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Finished {
     /// What was asked.
     pub hook: Hook,
@@ -295,8 +300,6 @@ pub struct HookQueue {
     waiting: VecDeque<Call>,
     /// Hooks that only tell the script of something wait for all others.
     holds_notices: bool,
-    /// Until then nothing but a `stop` is started: somebody else may be running the script.
-    held_until: Option<Instant>,
     left_over: Vec<u64>,
 }
 
@@ -321,9 +324,9 @@ impl HookQueue {
         self.running.is_none() && self.waiting.is_empty()
     }
 
-    /// The hook of the call that runs.
-    pub fn running_hook(&self) -> Option<Hook> {
-        self.running.as_ref().map(|running| running.call.hook)
+    /// The hook that runs, then those that wait.
+    pub fn calls(&self) -> impl Iterator<Item = Hook> {
+        self.running.iter().map(|running| &running.call).chain(&self.waiting).map(|call| call.hook)
     }
 
     /// The call that runs.
@@ -331,32 +334,14 @@ impl HookQueue {
         self.running.as_ref().map(|running| running.call.id)
     }
 
-    /// Nothing runs, waits, or was left behind.
-    pub fn is_clear(&self) -> bool {
-        self.running.is_none() && self.waiting.is_empty() && self.left_over.is_empty()
-    }
-
-    /// Somebody else may be running the script, until [`go_on`](Self::go_on) or this time: only a `stop` is not kept waiting by that.
-    pub const fn hold(&mut self, until: Instant) {
-        self.held_until = Some(until);
-    }
-
-    /// Nobody else runs the script.
-    pub fn go_on(&mut self, now: Instant, out: &mut Vec<HookAction>) {
-        self.held_until = None;
-        self.run_next(now, out);
-    }
-
-    /// How many calls it keeps.
-    #[cfg(test)]
-    pub(crate) fn len(&self) -> usize {
-        self.waiting.len() + self.left_over.len() + usize::from(self.running.is_some())
+    /// Calls that were killed have not ended yet.
+    pub const fn has_left_over(&self) -> bool {
+        !self.left_over.is_empty()
     }
 
     /// Whether a call of this kind runs or waits. A `kill` is a `stop`, too.
     pub fn has(&self, hook: Hook) -> bool {
-        let is_one = |call: &Call| call.hook == hook || (hook == Hook::Stop && call.hook == Hook::Kill);
-        self.running.as_ref().is_some_and(|running| is_one(&running.call)) || self.waiting.iter().any(is_one)
+        self.calls().any(|call| call.is(hook))
     }
 
     /// Asks for a call. It runs after those before it; a `stop` runs before all that wait, and instead of waiting `status`
@@ -455,7 +440,7 @@ impl HookQueue {
 
     /// When [`on_timer`](Self::on_timer) wants to be called next.
     pub fn next_deadline(&self) -> Option<Instant> {
-        let Some(running) = &self.running else { return self.held_until };
+        let running = self.running.as_ref()?;
         Some(match &running.stage {
             Stage::Free => {
                 let end = running.since + running.limit;
@@ -468,9 +453,6 @@ impl HookQueue {
 
     /// Acts on limits that have passed.
     pub fn on_timer(&mut self, now: Instant, out: &mut Vec<HookAction>) {
-        if self.held_until.is_some_and(|until| now >= until) {
-            self.go_on(now, out);
-        }
         let Some(running) = &mut self.running else { return };
         match &running.stage {
             Stage::Free if now >= running.since + running.limit => {
@@ -505,9 +487,7 @@ impl HookQueue {
     }
 
     fn next_waiting(&mut self) -> Option<Call> {
-        let may_run = |call: &Call| {
-            !(self.holds_notices && call.hook.is_notice()) && (self.held_until.is_none() || call.hook.ends())
-        };
+        let may_run = |call: &Call| !(self.holds_notices && call.hook.is_notice());
         self.waiting.iter().position(may_run).and_then(|at| self.waiting.remove(at))
     }
 

@@ -1,4 +1,4 @@
-//! What a worker notes of what may run on its node, for the case that it is killed together with its daemon, or cannot stop it. The next daemon may
+//! What a guardian notes of what may run on its node, for the case that it is killed together with its daemon, or cannot stop it. The next daemon may
 //! find another script or other parts in its file, no such resource, or the role init: nobody would know of it then.
 
 use alloc::format;

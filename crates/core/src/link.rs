@@ -15,7 +15,7 @@ use crate::wire::way::Place;
 use crate::wire::{Lacks, way};
 
 /// Messages that the other side may lack: more than may wait for any node to read them. One that is so far behind is lost.
-pub const MAX_UNHEARD: usize = 64;
+pub const MAX_UNHEARD: usize = 2048;
 /// After so many messages without an answer it is said that they have come, so that the other side need not keep them.
 const TELL_AFTER: u32 = 16;
 /// A way that has not brought for so long what another has is given up, and called again. The kernel repeats what was lost after 0.2, 0.6 and 1.4 seconds.

@@ -9,7 +9,6 @@ use core::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
-use crate::config::{Address, Host};
 use crate::lease::record::{checksum, content};
 
 /// Addresses of one name that are handed on and recorded: those of a node in a few networks. Whoever has more is no node.
@@ -17,9 +16,6 @@ const MAX_ADDRESSES: usize = 16;
 /// Bytes in the text of a record, at most: some hundred nodes with the longest names, a thousand with usual ones. What does not fit is looked up at the next
 /// start.
 pub const MAX_TEXT_LEN: usize = 64 << 10;
-/// Of these as much as this goes to a worker, in the bytes of their text: an assignment has to fit into one packet with all else that it says. Any cluster
-/// has less; a worker looks up the rest.
-const MAX_HANDED: usize = 8 << 10;
 
 /// The first line.
 const TITLE: &str = "hastmon names 1\n";
@@ -53,19 +49,6 @@ impl Names {
 
     pub(crate) fn keep(&mut self, needed: &BTreeSet<String>) {
         self.0.retain(|name, _| needed.contains(name));
-    }
-
-    /// Those that somebody needs who calls these nodes. The first ones count most.
-    pub(crate) fn of<'a>(&self, nodes: impl IntoIterator<Item = &'a Address>) -> Self {
-        let (mut handed, mut room) = (Self::default(), MAX_HANDED);
-        for way in nodes.into_iter().flat_map(Address::ways) {
-            let Host::Name(name) = &way.host else { continue };
-            let Some(found) = self.get(name).filter(|_| handed.get(name).is_none()) else { continue };
-            let Some(left) = room.checked_sub(line(name, found.iter().take(MAX_ADDRESSES)).len()) else { break };
-            room = left;
-            handed.insert(name.clone(), found.iter().take(MAX_ADDRESSES).copied().collect());
-        }
-        handed
     }
 
     /// The record. It does not depend on the order of the addresses, which a name service likes to change with every answer.
@@ -131,25 +114,14 @@ mod tests {
     }
 
     #[test]
-    fn neither_a_record_nor_an_assignment_grows_without_end() {
+    fn a_record_does_not_grow_without_end() {
         let mut known = Names::default();
         let addresses: Vec<IpAddr> = (0..1000u32).map(|number| IpAddr::V4(number.into())).collect();
-        let nodes: Vec<Address> = (0..2000).map(|number| format!("node{number}.example").parse().unwrap()).collect();
         for number in 0..2000 {
             known.insert(format!("node{number}.example"), addresses.clone());
         }
         let text = known.to_text();
         assert!(text.len() <= MAX_TEXT_LEN);
         assert!(Names::from_text(&text).unwrap().iter().all(|(_, found)| found.len() == MAX_ADDRESSES));
-        let handed = known.of(&nodes);
-        assert!(serde_json::to_string(&handed).unwrap().len() < 2 * MAX_HANDED);
-        assert!(handed.get("node0.example").is_some() && handed.get("node1999.example").is_none());
-    }
-
-    #[test]
-    fn who_calls_a_node_is_told_of_all_its_ways_and_of_no_other_node() {
-        let known = names([("b.one", &["10.0.0.2"]), ("b.two", &["10.1.0.2"]), ("other", &["10.0.0.9"])]);
-        let node: Address = "b.one+b.two".parse().unwrap();
-        assert_eq!(known.of([&node]), names([("b.one", &["10.0.0.2"]), ("b.two", &["10.1.0.2"])]));
     }
 }

@@ -1,4 +1,4 @@
-//! What becomes of a call of the script that a worker which was killed has left running.
+//! What becomes of a call of the script that a guardian which was killed has left running.
 
 use core::time::Duration;
 
@@ -40,7 +40,7 @@ pub fn treatment(hook: &str, in_haste: bool, resource: &Resource, found_for: Dur
     }
 }
 
-/// The longest that a worker waits for orphans before it begins.
+/// The longest that a guardian waits for orphans before it begins.
 pub fn longest_wait(resource: &Resource) -> Duration {
     resource.last_budget().max(TERM_GRACE) + KILL_GRACE
 }

@@ -1,6 +1,6 @@
 //! Whether a resource is paused, for the whole cluster: a value with a version. The highest version wins, wherever it comes from.
 //!
-//! What lets a worker end without `stop` are those votes: `Members::mind_pause` asks for them, `Worker::leave_running` looks whether a majority has them, and
+//! What lets a worker end without `stop` are those votes: `Members::mind_pause` asks for them, `Tenure::leave_running` looks whether a majority has them, and
 //! `Supervisor::record_pause` writes that down for the next daemon, whose primary's worker begins with a `keep_until` without end.
 //!
 //! Decides which of two values holds and how it stands on disk and in words; never what a pause means. That nothing runs twice while nodes

@@ -25,7 +25,7 @@ pub struct Started {
 }
 
 impl Started {
-    /// What a worker with these settings starts.
+    /// What a guardian with these settings starts.
     pub fn by(resource: &Resource) -> Self {
         Self { exec: resource.exec.clone(), limits: Some(Limits::of(resource)) }
     }

@@ -1,22 +1,21 @@
-//! The main daemon's side of one resource: its state, and what is due when. In the folder each file decides one thing: the role (`role.rs`, `turn.rs`), a
-//! takeover (`notice.rs`, `takeover.rs`), complaints (`watchdog.rs`), the life of the worker (`process.rs`, `liveness.rs`, `ends.rs`), the vote of this
-//! node (`peers.rs`). No hook is run and no lease is held here: those are the worker's.
+//! The machine of one resource: all that is decided about it on this node. In the folder each file decides one thing: the role (`role.rs`, `turn.rs`), a
+//! takeover (`notice.rs`, `takeover.rs`), complaints (`watchdog.rs`), the life of the guardian (`process.rs`, `liveness.rs`, `ends.rs`), the vote of this node
+//! (`peers.rs`). What lasts only as long as one role, the lease among it, is its [`Tenure`](crate::tenure::Tenure) (`office.rs`). No hook is run here.
 
 use alloc::boxed::Box;
 use alloc::string::String;
 
 use crate::complaints::Complaints;
 use crate::config::{Program, Resource};
-use crate::daemon::action::Action;
 use crate::daemon::ids::{ConnId, WorkerId};
 use crate::event::{Event, RoleReason, WorkerFault};
 use crate::originals::primaries::Originals;
 use crate::started::Started;
+use crate::tenure::report::Report;
 use crate::time::Instant;
 use crate::types::Role;
-use crate::worker::order::Order;
-use crate::worker::report::Report;
 
+mod calm;
 pub(crate) mod context;
 mod ends;
 mod fencing;
@@ -27,6 +26,7 @@ mod missed;
 mod next;
 mod notice;
 mod nowhere;
+mod office;
 mod originals;
 mod others;
 mod parts;
@@ -34,7 +34,6 @@ mod pausing;
 pub(crate) mod peers;
 mod process;
 mod reports;
-mod resting;
 mod role;
 mod secrets;
 pub(crate) mod standby;
@@ -49,7 +48,7 @@ pub use crate::originals::primaries::MAX_HALF_OPEN;
 pub(crate) use context::{Common, Context};
 use ends::Ends;
 pub use ends::WorkerExit;
-use latest::{Latest, Rests};
+use latest::Latest;
 use missed::Missed;
 use next::Next;
 use notice::Notice;
@@ -63,7 +62,7 @@ pub(crate) use takeover::Wish;
 use turn::Turn;
 use yielding::Yielded;
 
-/// One resource, as the main daemon sees it.
+/// The machine of one resource.
 #[derive(Debug)]
 pub struct Supervisor {
     settings: Resource,
@@ -86,13 +85,13 @@ pub struct Supervisor {
     worker: Process,
     latest: Latest,
     report: Option<Report>,
-    /// The role that the script has been told of, by the worker that was started last.
+    /// The role that the script has been told of, by the guardian that was started last.
     told: Role,
     /// The role that it knew before.
     told_before: Role,
     ends: Ends,
     next: Next,
-    /// Until when the lease runs of which the primary's worker has told, unless it was given back.
+    /// Until when the lease runs of which the primary's guardian has told, unless it was given back.
     lease_until: Option<Instant>,
     /// The nodes that have connected by protocol 1, and the vote of this node.
     peers: Peers,
@@ -109,7 +108,7 @@ pub struct Supervisor {
     switchover: Option<Switchover>,
     /// It was handed over from here, and nobody has been heard to run it since: the way back is a part of that, whatever `auto_takeover` says.
     gave_away: bool,
-    /// A node has asked for the resource, over this connection, and the worker here is told to hand it over; until when nobody else may ask.
+    /// A node has asked for the resource, over this connection, and the guardian here is told to hand it over; until when nobody else may ask.
     wanted_by: Option<(ConnId, Instant)>,
     notes: Notes,
     /// Nodes that a primary has missed for long.
@@ -198,7 +197,7 @@ impl Supervisor {
         self.since.as_ref()
     }
 
-    /// The worker that runs, if any.
+    /// The guardian that runs, if any.
     pub const fn worker(&self) -> Option<WorkerId> {
         match self.worker {
             Process::Running(id) | Process::Ending { id, .. } => Some(id),
@@ -206,7 +205,7 @@ impl Supervisor {
         }
     }
 
-    /// The worker that runs and has not been told to end.
+    /// The guardian that runs and has not been told to end.
     const fn running(&self) -> Option<WorkerId> {
         if let Process::Running(id) = self.worker { Some(id) } else { None }
     }
@@ -236,7 +235,7 @@ impl Supervisor {
         self.ends.stays
     }
 
-    /// No worker of this role would find what runs.
+    /// No guardian of this role would find what runs.
     const fn role_runs_nothing(&self) -> bool {
         matches!(self.role, Role::Init | Role::Watchdog)
     }
@@ -261,7 +260,7 @@ impl Supervisor {
         let peers = self.peers.next_deadline(&self.settings);
         let switchover = self.switchover.as_ref().map(Switchover::deadline);
         let handshake = self.originals.as_deref().and_then(Originals::deadline);
-        let of_worker = [worker, self.stuck_at(), self.replace_at()];
+        let of_worker = [worker, self.tenure_deadline(), self.stuck_at(), self.replace_at()];
         let of_others = [primary, peers, handshake, self.notice.look_at, self.complains_at(), self.fence_deadline()];
         let of_steps = [switchover, self.peers.pause().ends(), self.turn.deadline()];
         let to_tell = [self.notes.too_long_at, self.missed.deadline(), self.nowhere.deadline()];
@@ -278,6 +277,7 @@ impl Supervisor {
             }
             Process::None | Process::Running(_) | Process::Ending { .. } | Process::Pausing(_) => {}
         }
+        self.mind_tenure(cx);
         self.mind_liveness(cx);
         self.mind_peers(cx);
         self.mind_voters_of_before(cx);
@@ -290,6 +290,7 @@ impl Supervisor {
         self.tell_missed(cx);
         self.mind_nowhere(cx);
         self.originals.iter_mut().for_each(|originals| originals.on_timer(cx));
+        self.calm_down(cx);
     }
 
     /// No change of role is under way.
@@ -299,11 +300,6 @@ impl Supervisor {
 
     fn event(&self, cx: &mut Context<'_>, event: Event) {
         cx.event(&self.settings, event);
-    }
-
-    /// Tells the worker something, unless it is being started or ended.
-    fn order(&self, cx: &mut Context<'_>, order: Order) {
-        cx.out.extend(self.running().map(|id| Action::Order { id, order }));
     }
 }
 

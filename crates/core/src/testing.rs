@@ -8,24 +8,27 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::net::{IpAddr, SocketAddr};
 
+use crate as machines;
 use crate::config::{Address, Config, NodeName, Resource, load};
 use crate::daemon::{self, Caller, ConnId, Daemon, PeerProtocol, WorkerId};
 use crate::event::Event;
 use crate::hooks::{Call, Exit, Hook};
-use crate::names::Names;
 use crate::originals::action::OriginalAction;
 use crate::originals::input::OriginalInput;
 use crate::supervisor::WorkerExit;
+use crate::tenure::finding::Finding;
+use crate::tenure::{Assignment, Farewell, Order, Report, SessionEvent, SessionId};
 use crate::time::{Duration, Instant};
 use crate::types::{Role, State};
 use crate::wire::nv::List;
 use crate::wire::request::{Request, Via};
 use crate::wire::session::Answer;
-use crate::worker::to_daemon::ToDaemon;
-use crate::worker::{Action, Assignment, Farewell, Input, LinkEvent, LinkId, Order, Report, Worker};
+use worker::{Action, Input, Worker};
 
 pub(crate) mod lease;
+pub(crate) mod net;
 pub(crate) mod supervised;
+pub(crate) mod worker;
 
 /// The remotes of node `a`, where every test runs: two that may be primary, ...
 pub(crate) const B: &str = "tcp4://10.0.0.2";
@@ -47,7 +50,7 @@ pub(crate) fn assignment(role: Role, settings: &str) -> Assignment {
         in_haste: false,
         is_again: false,
         is_one_of_many: true,
-        names: Names::default(),
+        adopted: None,
     }
 }
 
@@ -177,7 +180,7 @@ impl Bench {
             assert_eq!(self.farewell, None, "it does something after its end: {action:?}");
             match &action {
                 Action::RunHook(call) => self.running.push(call.clone()),
-                Action::Tell(ToDaemon::Report(report)) => self.report = Some((**report).clone()),
+                Action::Tell(Finding::Report(report)) => self.report = Some((**report).clone()),
                 Action::Exit(farewell) => self.farewell = Some(farewell.clone()),
                 _ => {}
             }
@@ -285,7 +288,7 @@ impl Bench {
     }
 
     /// The attempt to connect to a remote, or the poll of it, that was begun last.
-    pub(crate) fn link(&self, remote: &str) -> LinkId {
+    pub(crate) fn link(&self, remote: &str) -> SessionId {
         let link = |(_, action): &(Duration, Action)| match action {
             Action::Connect(link, to) | Action::Original(OriginalAction::Poll(link, to)) if *to == address(remote) => {
                 Some(*link)
@@ -295,34 +298,34 @@ impl Bench {
         self.actions.iter().rev().find_map(link).unwrap_or_else(|| panic!("nobody connects to {remote}"))
     }
 
-    pub(crate) fn news(&mut self, link: LinkId, event: LinkEvent) {
+    pub(crate) fn news(&mut self, link: SessionId, event: SessionEvent) {
         self.give(Input::Link(link, event));
     }
 
     /// A connection to a secondary is made, and its first heartbeat answered.
-    pub(crate) fn connect(&mut self, remote: &str, state: State) -> LinkId {
+    pub(crate) fn connect(&mut self, remote: &str, state: State) -> SessionId {
         let link = self.link(remote);
-        self.news(link, LinkEvent::Up);
+        self.news(link, SessionEvent::Up);
         self.answer(link, 1, state);
         link
     }
 
     pub(crate) fn refuse(&mut self, remote: &str, message: &str, priority: Option<i32>) {
         let link = self.link(remote);
-        self.news(link, LinkEvent::Refused { message: message.to_string(), priority });
+        self.news(link, SessionEvent::Refused { message: message.to_string(), priority });
     }
 
     pub(crate) fn fail(&mut self, remote: &str) {
         let link = self.link(remote);
-        self.news(link, LinkEvent::Failed("no answer".to_string()));
+        self.news(link, SessionEvent::Failed("no answer".to_string()));
     }
 
-    pub(crate) fn answer(&mut self, link: LinkId, seq: u64, state: State) {
-        self.news(link, LinkEvent::Answer { seq, state: Ok(state) });
+    pub(crate) fn answer(&mut self, link: SessionId, seq: u64, state: State) {
+        self.news(link, SessionEvent::Answer { seq, state: Ok(state) });
     }
 
     /// Lets time pass in which these connections stay alive.
-    pub(crate) fn wait_connected(&mut self, span: Duration, links: &[(LinkId, State)]) {
+    pub(crate) fn wait_connected(&mut self, span: Duration, links: &[(SessionId, State)]) {
         let until = self.now + span;
         while self.now < until {
             let step = self.worker.next_deadline().map_or(until, |deadline| deadline.min(until));
@@ -335,7 +338,7 @@ impl Bench {
         }
     }
 
-    pub(crate) fn last_heartbeat(&self, link: LinkId) -> Option<u64> {
+    pub(crate) fn last_heartbeat(&self, link: SessionId) -> Option<u64> {
         self.actions.iter().rev().find_map(|(_, action)| match action {
             Action::Original(OriginalAction::SendHeartbeat { link: on, seq, .. }) if *on == link => Some(*seq),
             _ => None,
@@ -349,11 +352,11 @@ impl Bench {
     }
 
     pub(crate) fn heartbeat(&mut self, link: u64, seq: u64) {
-        self.give(Input::Original(OriginalInput::Heartbeat { link: LinkId(link), seq }));
+        self.give(Input::Original(OriginalInput::Heartbeat { link: SessionId(link), seq }));
     }
 
     pub(crate) fn primary_connects(&mut self, link: u64) {
-        self.give(Input::Original(OriginalInput::PrimaryConnected { link: LinkId(link), from: B.to_string() }));
+        self.give(Input::Original(OriginalInput::PrimaryConnected { link: SessionId(link), from: B.to_string() }));
     }
 }
 
@@ -362,6 +365,8 @@ pub(crate) struct DaemonBench {
     pub(crate) daemon: Daemon,
     pub(crate) now: Instant,
     pub(crate) actions: Vec<daemon::Action>,
+    /// The orders among them, with their times.
+    pub(crate) ordered: Vec<(Instant, Order)>,
     next_conn: u64,
     pub(crate) unix_now_s: u64,
 }
@@ -373,11 +378,14 @@ impl DaemonBench {
 
     pub(crate) fn of(config: Config) -> Self {
         let (daemon, actions) = Daemon::new(START, config, PeerProtocol::Legacy, 1);
-        Self { daemon, now: START, actions, next_conn: 0, unix_now_s: 1_800_000_000 }
+        Self { daemon, now: START, actions, ordered: Vec::new(), next_conn: 0, unix_now_s: 1_800_000_000 }
     }
 
     pub(crate) fn give(&mut self, input: daemon::Input) {
         for action in self.daemon.handle(self.now, input) {
+            if let daemon::Action::Order { order, .. } = &action {
+                self.ordered.push((self.now, order.clone()));
+            }
             match action {
                 daemon::Action::HearOut(id) => self.give(daemon::Input::HeardOut(id)),
                 other => self.actions.push(other),
@@ -442,7 +450,7 @@ impl DaemonBench {
     }
 
     /// Both steps of a handshake; the name of the connection that the worker got.
-    pub(crate) fn connect(&mut self, from: &str, priority: i32) -> LinkId {
+    pub(crate) fn connect(&mut self, from: &str, priority: i32) -> SessionId {
         let first = self.handshake(from, priority);
         let Some(Answer::Token(token)) = self.answer_to(first) else { panic!("no token: {:?}", self.actions) };
         self.token(from, token);
@@ -474,10 +482,11 @@ impl DaemonBench {
     }
 
     pub(crate) fn take(&mut self) -> Vec<daemon::Action> {
+        self.ordered.clear();
         core::mem::take(&mut self.actions)
     }
 
-    pub(crate) fn hand_overs(&self) -> Vec<(WorkerId, LinkId)> {
+    pub(crate) fn hand_overs(&self) -> Vec<(WorkerId, SessionId)> {
         let hand_over = |action: &daemon::Action| match action {
             daemon::Action::Serve { worker, link, .. } => Some((*worker, *link)),
             _ => None,
@@ -488,7 +497,7 @@ impl DaemonBench {
     /// Workers that were started since the last look.
     pub(crate) fn started(&self) -> Vec<(WorkerId, Assignment)> {
         let start = |action: &daemon::Action| match action {
-            daemon::Action::StartWorker { id, assignment } => Some((*id, (**assignment).clone())),
+            daemon::Action::Assigned { id, assignment } => Some((*id, (**assignment).clone())),
             _ => None,
         };
         self.actions.iter().filter_map(start).collect()

@@ -1,4 +1,4 @@
-//! The ways to other nodes that are lost while others of the same node work, as workers and trunks report them: one list for all resources,
+//! The ways to other nodes that are lost while others of the same node work, as links report them: one list for all resources,
 //! because a network fails for all of them. Decides what is told of it, and when.
 
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -8,7 +8,7 @@ use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 
 use crate::config::{Address, Resource};
-use crate::daemon::ids::{TrunkId, WorkerId};
+use crate::daemon::ids::LinkId;
 use crate::event::Event;
 use crate::time::Instant;
 use crate::wire::detail::LostWay;
@@ -24,15 +24,6 @@ pub struct Report {
     pub lost: Option<String>,
 }
 
-/// Whose link lacks a way.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Reporter {
-    /// One of a worker.
-    Worker(WorkerId),
-    /// A trunk.
-    Trunk(TrunkId),
-}
-
 /// Those that are lost, by address.
 #[derive(Debug, Default)]
 pub(crate) struct Ways(BTreeMap<String, Lost>);
@@ -43,12 +34,12 @@ struct Lost {
     since: Instant,
     why: String,
     /// A network is back when it is for all of them.
-    by: BTreeSet<Reporter>,
+    by: BTreeSet<LinkId>,
 }
 
 impl Lost {
     /// Whether one of its reporters is still there. Looks no further than the first: a thousand report one after the other.
-    fn is_missed(&mut self, is_there: impl Fn(Reporter) -> bool) -> bool {
+    fn is_missed(&mut self, is_there: impl Fn(LinkId) -> bool) -> bool {
         while self.by.first().is_some_and(|by| !is_there(*by)) {
             self.by.pop_first();
         }
@@ -61,9 +52,9 @@ impl Ways {
     pub(crate) fn on_report<'a>(
         &mut self,
         now: Instant,
-        (by, report): (Reporter, Report),
+        (by, report): (LinkId, Report),
         mut all: impl Iterator<Item = &'a Resource>,
-        is_there: impl Fn(Reporter) -> bool,
+        is_there: impl Fn(LinkId) -> bool,
     ) -> Option<Event> {
         let Report { node, address, lost } = report;
         self.0.retain(|_, lost| lost.is_missed(&is_there));
@@ -71,7 +62,8 @@ impl Ways {
         let has_it = |settings: &&Resource| ways_of(settings).any(|way| way.text == address);
         let node = all.find(has_it)?.own_name(&node).to_string();
         match (self.0.get_mut(&address), lost) {
-            (Some(known), Some(_)) => {
+            (Some(known), Some(why)) => {
+                known.why = why;
                 known.by.insert(by);
                 None
             }
@@ -99,7 +91,7 @@ impl Ways {
     }
 
     /// Those that concern a resource.
-    pub(crate) fn of(&self, now: Instant, settings: &Resource, is_there: impl Fn(Reporter) -> bool) -> Vec<LostWay> {
+    pub(crate) fn of(&self, now: Instant, settings: &Resource, is_there: impl Fn(LinkId) -> bool) -> Vec<LostWay> {
         let lost = ways_of(settings).filter_map(|way| Some((way, self.0.get(&way.text)?)));
         let lost = lost.filter(|(_, lost)| lost.by.iter().any(|by| is_there(*by)));
         let told = lost.map(|(way, lost)| LostWay {
@@ -131,8 +123,8 @@ mod tests {
     use super::*;
     use crate::time::Duration;
 
-    const ONE: Reporter = Reporter::Worker(WorkerId(1));
-    const OTHER: Reporter = Reporter::Trunk(TrunkId(1));
+    const ONE: LinkId = LinkId(1);
+    const OTHER: LinkId = LinkId(2);
 
     fn settings() -> Resource {
         Resource {
@@ -143,7 +135,7 @@ mod tests {
     }
 
     /// A report; only `there` are there.
-    fn report(ways: &mut Ways, s: u64, by: Reporter, lost: Option<&str>, there: &[Reporter]) -> Option<String> {
+    fn report(ways: &mut Ways, s: u64, by: LinkId, lost: Option<&str>, there: &[LinkId]) -> Option<String> {
         let report = Report { node: "b.example.org".into(), address: "10.0.0.2".into(), lost: lost.map(Into::into) };
         let now = Instant::from_nanos(0) + Duration::from_secs(s);
         let told = ways.on_report(now, (by, report), [&settings()].into_iter(), |by| there.contains(&by));

@@ -15,6 +15,7 @@ use hastmon_core::fence::Missed;
 use hastmon_core::lease::{Ask, Kind as AskKind, Refusal, Release, Verdict, Voters};
 use hastmon_core::time::Duration;
 use hastmon_core::types::{Role, State};
+use hastmon_core::wire::bundle::{Bundle, Item};
 use hastmon_core::wire::nv::List;
 use hastmon_core::wire::peer::{Heard, Hello, Said, Welcome};
 use serde_json::Value as Json;
@@ -134,6 +135,8 @@ fn seeds() -> Seeds {
     for (name, list) in words_of_nodes() {
         add("peer", name, list.encode());
     }
+    let items = vec![(1, Item::Open(vec![1])), (1, Item::Say(Said::Fetch.encode().encode())), (u64::MAX, Item::Close)];
+    add("peer", "bundle", Bundle { round: 1, again: vec![2, 3], items }.encode().encode());
     add("peer", "record", RECORD.into());
     seeds
 }
@@ -159,9 +162,12 @@ const HEARD: &[u8] = &[6, 0, 5, 0, 1, 2, 1, 0, 0, 0, 2, 0, 1, 9, 4];
 const LEASE_DAEMON_SEQUENCES: &[(&str, &[&[u8]])] = &[
     ("lease-a-vote", &[&[0, 1], FOUND, HELLO, ASKS, &[10, 1], ASKS, &[2, 2]]),
     ("lease-a-vote-that-is-not-recorded", &[&[0, 1], FOUND, HELLO, ASKS, &[10, 0], ASKS, &[10, 0]]),
-    ("lease-a-worker-that-wins", &[&[0, 1], FOUND, &[12, 0, 5, 0, 9, 0, 3, 0, 3, 0, 1], &[2]]),
-    ("lease-a-switchover", &[&[0, 1], FOUND, &[14, 0, 1, 0], &[14, 2, 1, 0], &[12, 0, 8, 0], &[2, 2]]),
+    ("lease-a-calm-primary", CALM_PRIMARY),
+    ("lease-a-switchover", &[&[0, 1], FOUND, &[14, 0, 1, 0], GOES_WELL, GOES_WELL, &[14, 2, 1, 0], GOES_WELL]),
 ];
+const CALM_PRIMARY: &[&[u8]] = &[&[0, 1], FOUND, &[14, 0, 1, 0], GOES_WELL, GOES_WELL];
+/// For seven seconds.
+const GOES_WELL: &[u8] = &[8, 1, 7];
 const FOUND: &[u8] = &[10, 1];
 /// `b` connects, as primary,
 const HELLO: &[u8] = &[3, 1, 0, 1, 1, 100, 0, 0, 0, 0, 0];
@@ -203,7 +209,6 @@ fn words_of_nodes() -> Vec<(&'static str, List)> {
         is_forced: false,
         pause: None,
         misses: Some(Vec::from([Missed { node: "b".to_string(), epoch, is_fenced: true }])),
-        session: None,
         unfit: Default::default(),
     };
     let version = "1.0".to_string();
@@ -249,7 +254,7 @@ fn words_of_nodes() -> Vec<(&'static str, List)> {
 
 /// Without a fuzzer, and always the same: enough to notice that a change has broken what the targets hold for true.
 #[test]
-fn chance_goes_through_the_targets_with_the_lease() {
+fn chance_goes_through_the_targets_of_the_machines() {
     const RUNS: u64 = 100;
     for run in 1..=RUNS {
         let mut random = run.wrapping_mul(0x9e37_79b9_7f4a_7c15);
@@ -263,7 +268,15 @@ fn chance_goes_through_the_targets_with_the_lease() {
         // For the message of a panic.
         println!("run {run}");
         fuzz::worker(&bytes);
-        fuzz::daemon(&bytes);
+        // A whole daemon takes longer.
+        let steps = &bytes[1..];
+        match run % 25 {
+            0 | 10 => fuzz::daemon(&bytes),
+            1 => fuzz::daemon(&[&[WITH_LEASE], &CALM_PRIMARY.concat()[..], steps].concat()),
+            2 => fuzz::daemon(steps),
+            3 => fuzz::worker(steps),
+            _ => {}
+        }
     }
 }
 
@@ -409,7 +422,7 @@ const DAEMON_SEQUENCES: &[(&str, &[&[u8]])] = &[
             COMPLAINT,
             RANDOM,
             &[12, 0, 0],
-            &[11, 0],
+            &[11, 0, 0],
             &[0, 5],
             COMPLAINT,
             RANDOM,
@@ -417,7 +430,7 @@ const DAEMON_SEQUENCES: &[(&str, &[&[u8]])] = &[
     ),
     (
         "a-handshake-in-two-steps",
-        &[&[0], HANDSHAKE, RANDOM, TOKEN, RANDOM, COMPLAINT, RANDOM, &[10, 0, 1, 0], &[10, 0, 0, 3, 3, 1, 0, 0]],
+        &[&[0], HANDSHAKE, RANDOM, TOKEN, RANDOM, COMPLAINT, RANDOM, &[10, 0, 0, 1, 0], &[10, 0, 0, 0, 1]],
     ),
     ("a-handshake-that-waits", &[&[0], &[9, 0, 6, 1, 0], HANDSHAKE, RANDOM, &[12, 0, 0], &[2], HANDSHAKE, RANDOM]),
     (

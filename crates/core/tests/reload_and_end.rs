@@ -8,12 +8,13 @@ use std::time::Duration;
 use hastmon_core::config::{self, Config, NodeName};
 use hastmon_core::daemon::{Action, Caller, ConnId, Daemon, Input, PeerProtocol, WorkerId};
 use hastmon_core::event::Event;
+use hastmon_core::guardian::{Charge, Command};
 use hastmon_core::supervisor::{MAX_LAST_WORKERS, WorkerExit};
+use hastmon_core::tenure::Farewell;
 use hastmon_core::time::Instant;
 use hastmon_core::types::Role;
 use hastmon_core::wire::reply::ReloadReply;
 use hastmon_core::wire::request::{Request, Via};
-use hastmon_core::worker::{Assignment, Farewell, Order};
 
 fn config(lines: &str) -> Box<Config> {
     let text = format!("resource res {{ exec /x on a {{ remote none\n{lines} }} }}");
@@ -58,9 +59,9 @@ impl Lab {
     }
 }
 
-fn started(actions: &[Action]) -> Option<(WorkerId, &Assignment)> {
+fn started(actions: &[Action]) -> Option<(WorkerId, &Charge)> {
     actions.iter().find_map(|action| match action {
-        Action::StartWorker { id, assignment } => Some((*id, &**assignment)),
+        Action::StartWorker { id, charge } => Some((*id, &**charge)),
         _ => None,
     })
 }
@@ -118,7 +119,10 @@ fn who_waits_for_a_reload_is_told_that_the_daemon_stops() {
 
 /// Whether the last word of a worker was asked for: to end, and to leave nothing running.
 fn leaves(actions: &[Action], worker: WorkerId) -> bool {
-    actions.iter().any(|action| matches!(action, Action::Order { id, order: Order::Leave { .. } } if *id == worker))
+    let closes = |command: &Command| matches!(command, Command::Close(_));
+    actions
+        .iter()
+        .any(|action| matches!(action, Action::Brief(id, brief) if *id == worker && brief.commands.iter().any(closes)))
 }
 
 #[test]
@@ -134,10 +138,10 @@ fn a_worker_that_does_not_end_in_its_time_is_killed_and_another_one_stops_what_i
     let died = lab.handle(Input::WorkerExited(stuck, WorkerExit::Signal(9)));
     assert!(!died.iter().any(|action| matches!(action, Action::Exit)), "the resource may still run");
     let actions = lab.wait();
-    let (last, assignment) = started(&actions).unwrap();
+    let (last, charge) = started(&actions).unwrap();
     assert_eq!(
-        (assignment.role, assignment.changed_from),
-        (Role::Secondary, None),
+        (charge.role, charge.first.commands.len()),
+        (Role::Secondary, 0),
         "it starts nothing, and it tells the script of nothing"
     );
     assert!(leaves(&actions, last));
@@ -169,10 +173,10 @@ fn what_an_old_script_has_left_running_is_stopped_with_it_and_not_with_the_new_o
     new.resources[0].exec = "/new".into();
     lab.handle(Input::Reload(new));
     let actions = lab.wait();
-    let (last, assignment) = started(&actions).unwrap();
-    assert_eq!((assignment.role, &assignment.resource.exec), (Role::Secondary, &"/x".into()));
+    let (last, charge) = started(&actions).unwrap();
+    assert_eq!((charge.role, &charge.resource.exec), (Role::Secondary, &"/x".into()));
     assert!(leaves(&actions, last));
     let actions = lab.handle(Input::WorkerExited(last, WorkerExit::Farewell(Farewell::AsOrdered)));
-    let (_, assignment) = started(&actions).unwrap();
-    assert_eq!((assignment.role, &assignment.resource.exec), (Role::Primary, &"/new".into()));
+    let (_, charge) = started(&actions).unwrap();
+    assert_eq!((charge.role, &charge.resource.exec), (Role::Primary, &"/new".into()));
 }

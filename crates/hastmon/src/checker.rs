@@ -1,4 +1,4 @@
-//! The process that calls `status` for the workers of a node that rest: one for all of them, which stays small and at its work. The main daemon says
+//! The process that calls `status` for the calm resources of a node: one for all of them, which stays small and at its work. The main daemon says
 //! for which, in one packet for many, and hears how the calls ended. Decides nothing: a call that takes long is ended when the main daemon says so.
 //!
 //! When the main daemon is gone its calls are ended, and it ends: the workers are awake then.
@@ -80,7 +80,7 @@ pub fn main() -> ExitCode {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         LocalSet::new().block_on(&runtime, run())
     };
-    end("the calls of status for workers that rest cannot go on", run())
+    end("the calls of status for calm resources cannot go on", run())
 }
 
 async fn run() -> io::Result<()> {

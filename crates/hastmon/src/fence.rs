@@ -86,7 +86,7 @@ pub(crate) async fn end(
         Err(why) => {
             // Fails only when the group is gone.
             group.into_iter().for_each(|group| _ = kill_process_group(group, Signal::KILL));
-            // One that is dropped has the runtime listen for CHLD, which would wake all workers (`worker::prepare`).
+            // One that is dropped has the runtime listen for CHLD, which would wake all workers (`guardian::prepare`).
             tokio::spawn(async move { child.wait().await });
             Exit::NotStarted(why)
         }

@@ -1,8 +1,9 @@
 //! The process that the workers of a node come from: it starts once, and forks them. So they share what a program has in memory when it has
 //! started, which is a good part of what a worker takes. It does what the main daemon asks, one thing after the other, and decides nothing.
 //!
-//! It has one thread at a fork, and a worker has nothing from it but what `worker::prepare` leaves. When the main daemon is gone it
-//! ends. Where no service manager does so, it starts a daemon that has died once more before.
+//! It has one thread at a fork, and a worker has nothing from it but what `guardian::prepare` leaves. When the main daemon is gone it
+//! ends. Where no service manager does so, it starts a daemon that has died once more before. It kills a daemon that hangs while leases run out
+//! (`daemon/pulse.rs`).
 
 use std::ffi::OsString;
 use std::io;
@@ -14,18 +15,23 @@ use std::time::Duration;
 
 use fork::{Fork, fork};
 use hastmon_core::hooks::Exit;
-use hastmon_core::time::Told;
-use rustix::process::{Pid, WaitOptions, setpgid, waitpid};
+use hastmon_core::time::{Instant, Told, look_after};
+use rustix::process::{Pid, Signal, WaitOptions, getppid, kill_process, setpgid, waitpid};
 use serde::{Deserialize, Serialize};
 
+use crate::guardian;
 use crate::ipc::{BlockingChannel, take_stdin};
 use crate::os::title::{self, Title};
 use crate::os::{background, clock, log, sysexits};
 use crate::script::exit_of;
-use crate::worker;
 
 /// The title of this process, exactly, which nothing else has.
 pub const TITLE: &str = "hastmon workers";
+
+/// A daemon that is so late with its sign of life is killed.
+pub(crate) const LONGEST_SILENCE: Duration = Duration::from_secs(1);
+/// That time is waited in so many steps, and not read from the clock: a time in which this process has stood still too counts as one step.
+const SILENCE_STEPS: u32 = 10;
 
 /// What the main daemon asks. Each question is answered before the next one.
 #[derive(Debug, Serialize, Deserialize)]
@@ -36,6 +42,8 @@ pub(crate) enum ToForker {
     /// How has this worker ended? One that has is forgotten with the answer, and its number may be another's from then on.
     /// Answer: [`Ended`].
     HowEnded(i32),
+    /// A sign of life, and when the next one is due. There is no answer.
+    Alive(Option<Instant>),
     /// The main daemon ends in order. There is no answer.
     Farewell,
 }
@@ -54,9 +62,10 @@ pub fn main() -> ExitCode {
     again.pop();
     let began = clock::now();
     match serve() {
-        Ok(End::Worker(channel)) => worker::main(channel),
-        Ok(End::DaemonDied) if !again.is_empty() => start_daemon(&again, clock::now().since(began)),
-        Ok(End::DaemonDied | End::Farewell) => ExitCode::SUCCESS,
+        Ok(End::Worker(channel)) => guardian::main(channel),
+        Ok(End::DaemonDied) if again.is_empty() => ExitCode::SUCCESS,
+        Ok(End::Farewell) => ExitCode::SUCCESS,
+        Ok(end @ (End::DaemonDied | End::DaemonHung)) => follow(&end, &again, clock::now().since(began)),
         Err(error) => {
             eprintln!("hastmon: no more workers can be started: {error}");
             ExitCode::from(sysexits::TEMPFAIL)
@@ -64,7 +73,7 @@ pub fn main() -> ExitCode {
     }
 }
 
-/// What a forker needs to start the main daemon again: its directory and its arguments. Nothing: somebody else does that.
+/// What a forker needs to start the main daemon again: the early deaths so far, its directory and its arguments. Nothing: somebody else does that.
 ///
 /// # Errors
 /// The directory is gone.
@@ -73,30 +82,40 @@ pub(crate) fn start_again(is_in_foreground: bool) -> io::Result<Vec<OsString>> {
     if is_in_foreground || std::env::var_os("INVOCATION_ID").is_some() {
         return Ok(Vec::new());
     }
-    Ok([std::env::current_dir()?.into_os_string()].into_iter().chain(std::env::args_os()).collect())
+    let deaths = std::env::var_os(background::DEATHS).unwrap_or_else(|| "0".into());
+    Ok([deaths, std::env::current_dir()?.into_os_string()].into_iter().chain(std::env::args_os()).collect())
 }
 
-/// A daemon that dies sooner than this after its start may do so again and again: it is started again after [`PAUSE`], while what runs still waits for it.
+/// A daemon that dies sooner than this after its start may do so again and again.
 const SHORT_LIFE: Duration = Duration::from_secs(10);
+/// So many of those in a row are followed at once, because nobody renews the leases meanwhile,
+const FOLLOWED_AT_ONCE: u32 = 5;
+/// and further ones after this time.
 const PAUSE: Duration = Duration::from_secs(1);
 /// One that does not start is tried again after this time,
 const NEXT_TRY: Duration = Duration::from_secs(5);
 /// so often: after that its configuration, its disk or its addresses are for somebody to look at.
 const MOST_TRIES: u32 = 12;
 
-fn start_daemon(again: &[OsString], lived: Duration) -> ExitCode {
+/// The daemon is dead: starts the next one, unless the service manager does.
+fn follow(end: &End, again: &[OsString], lived: Duration) -> ExitCode {
     log::init(0);
     // In the background nobody reads what it prints.
-    let _ = log::to_place_of_loop(false);
-    let code = try_to_start(again, lived);
+    let _ = log::to_place_of_loop(again.is_empty());
+    if matches!(end, End::DaemonHung) {
+        ::log::error!("hastmon has hung while its leases ran out, and was killed so that the next one renews them");
+    }
+    let code = if again.is_empty() { sysexits::OK } else { try_to_start(again, lived) };
     log::flush();
     ExitCode::from(code)
 }
 
 #[expect(clippy::disallowed_methods, reason = "nobody asks this process for anything any more")]
 fn try_to_start(again: &[OsString], lived: Duration) -> u8 {
-    let [directory, name, args @ ..] = again else { return sysexits::SOFTWARE };
-    if lived < SHORT_LIFE {
+    let [deaths, directory, name, args @ ..] = again else { return sysexits::SOFTWARE };
+    let before: u32 = deaths.to_str().and_then(|deaths| deaths.parse().ok()).unwrap_or_default();
+    let deaths = if lived < SHORT_LIFE { before.saturating_add(1) } else { 0 };
+    if deaths > FOLLOWED_AT_ONCE {
         ::log::error!("hastmon has died {} after its start; it is started again in {PAUSE:?}", Told(lived));
         thread::sleep(PAUSE);
     } else {
@@ -106,7 +125,7 @@ fn try_to_start(again: &[OsString], lived: Duration) -> u8 {
         ::log::warn!("the directory in which hastmon was started is gone: {error}");
     }
     for _ in 0..MOST_TRIES {
-        match background::start(name, args.iter().cloned()) {
+        match background::start(name, args.iter().cloned(), Some(deaths)) {
             // Or somebody else has been quicker.
             sysexits::OK | sysexits::TEMPFAIL => return sysexits::OK,
             code => ::log::error!("hastmon does not start again: exit code {code}"),
@@ -122,6 +141,8 @@ enum End {
     /// This process is a child, and a worker with this channel.
     Worker(OwnedFd),
     DaemonDied,
+    /// And was killed by this process.
+    DaemonHung,
     Farewell,
 }
 
@@ -130,8 +151,13 @@ fn serve() -> io::Result<End> {
     let title = Title::find();
     title.set(TITLE);
     let daemon = BlockingChannel::new(take_stdin()?);
-    worker::prepare();
-    while let Some((question, mut with)) = daemon.receive()? {
+    guardian::prepare();
+    let (parent, mut sign_due) = (getppid(), None);
+    loop {
+        if sign_due.is_some_and(|due| hangs(&daemon, due)) && kill(&daemon, parent) {
+            return Ok(End::DaemonHung);
+        }
+        let Some((question, mut with)) = daemon.receive()? else { break };
         let answered = match question {
             ToForker::Start(name) => {
                 let channel = with.pop().ok_or(io::ErrorKind::InvalidData)?;
@@ -148,6 +174,10 @@ fn serve() -> io::Result<End> {
                 daemon.send(&started)
             }
             ToForker::HowEnded(process) => daemon.send(&how_ended(process)?),
+            ToForker::Alive(next) => {
+                sign_due = next;
+                continue;
+            }
             ToForker::Farewell => return Ok(End::Farewell),
         };
         if answered.is_err() {
@@ -156,6 +186,23 @@ fn serve() -> io::Result<End> {
         }
     }
     Ok(End::DaemonDied)
+}
+
+/// Waits until the daemon says something or is gone, or else until it is too late for that: true.
+fn hangs(daemon: &BlockingChannel, due: Instant) -> bool {
+    while clock::now() < due {
+        if !daemon.is_silent_for(look_after(due.since(clock::now()))) {
+            return false;
+        }
+    }
+    (0..SILENCE_STEPS).all(|_| daemon.is_silent_for(LONGEST_SILENCE / SILENCE_STEPS))
+}
+
+/// Kills the daemon, and waits until it is gone. False: it is not the parent of this process any more.
+fn kill(daemon: &BlockingChannel, parent: Option<Pid>) -> bool {
+    let is_killed = parent.is_some_and(|pid| getppid() == parent && kill_process(pid, Signal::KILL).is_ok());
+    while is_killed && matches!(daemon.receive::<ToForker>(), Ok(Some(_))) {}
+    is_killed
 }
 
 fn how_ended(process: i32) -> io::Result<Ended> {

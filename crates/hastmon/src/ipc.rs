@@ -8,11 +8,9 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::process::{ExitCode, Stdio};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use hastmon_core::event::Event;
+use hastmon_core::guardian::{Account, Brief, Charge, Parting, Waiting};
 use hastmon_core::time::Instant;
 use hastmon_core::types::Role;
-use hastmon_core::ways;
-use hastmon_core::worker::{Assignment, Farewell, LinkId, Order, ToDaemon};
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::net::{
     AddressFamily, RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, ReturnFlags, SendAncillaryBuffer,
@@ -28,49 +26,53 @@ use zeroize::Zeroize;
 use crate::os::realtime::Starter;
 use crate::os::{log, process, sysexits};
 
-/// The largest packet. An assignment with all the remotes and friends that the configuration allows takes half of it; FreeBSD's
+/// The largest packet. A charge with all the remotes and friends that the configuration allows takes half of it; FreeBSD's
 /// kernel takes no larger one.
 const MAX_PACKET: usize = 64 << 10;
-/// Descriptors beside one packet: the two connections of a primary.
+/// Descriptors beside one packet: the two connections to a secondary.
 const MAX_DESCRIPTORS: usize = 2;
+
+/// Of the words between a daemon and a guardian that it adopts. It stays while they only grow by fields that have a default.
+pub(crate) const VERSION: u32 = 1;
+
+/// What a guardian without a daemon says to each caller.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Greeting {
+    pub(crate) version: u32,
+    /// `None`: it is ending.
+    pub(crate) waiting: Option<Box<Waiting>>,
+}
 
 /// What the main daemon says to a worker.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum ToWorker {
-    /// Always the first packet.
+    /// The first packet for a new worker. The timer of its lease comes with it, if there is one.
     Setup(Box<Setup>),
-    /// An order.
-    Order(Order),
-    /// Connections leave from this address from now on; those that are open stay.
-    Source(Option<std::net::IpAddr>),
-    /// A name stands for other addresses now: connections that are made from now on go there.
-    Moved(String, Vec<std::net::IpAddr>),
+    /// An answer to a [`Greeting`]: the caller is its daemon from now on. A new timer comes with it, if there is one.
+    Adopt {
+        feeder: Option<std::path::PathBuf>,
+        verbosity: u8,
+    },
+    /// The other answer, in every version: no daemon will adopt it.
+    Dismiss,
+    Brief(Brief),
+    /// The permit lasts until then: for a worker without a timer, or one that has to wake for it.
+    Deadline(Instant),
     /// Where promises are heard for the hardware watchdog from now on; `None`: nowhere.
     Feeder(Option<std::path::PathBuf>),
     /// The lock may be gone, by which others find it: it looks, and makes it again. Says whether that has been told to the administrator.
     RenewLock(bool),
     /// Something is not as it was that nobody watches: it looks, though what it watches is quiet.
     LookAgain,
-    /// A primary has connected; its two connections come with this packet.
-    Serve {
-        /// The name of the connection.
-        link: LinkId,
-        /// The primary's address, as configured.
-        from: String,
-        /// To be echoed.
-        resuid: u64,
-    },
+    /// Protocol 0: copies of the two connections to a secondary come with this packet.
+    Secondary,
 }
 
 /// All that a worker needs to begin.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Setup {
     /// What to do. Boxed: reading it in place takes pages of stack, which a worker keeps.
-    pub(crate) assignment: Box<Assignment>,
-    /// The name of this node, for the environment of hooks.
-    pub(crate) node: String,
-    /// The address that outgoing connections leave from; `None`: whatever the system chooses.
-    pub(crate) source: Option<std::net::IpAddr>,
+    pub(crate) charge: Box<Charge>,
     /// Where promises are heard for the hardware watchdog, if there is one.
     pub(crate) feeder: Option<std::path::PathBuf>,
     pub(crate) manner: Manner,
@@ -105,17 +107,15 @@ impl Manner {
     }
 }
 
-/// What a worker says to the main daemon: several in each packet.
+/// What a worker says to the main daemon.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum FromWorker {
     /// What the main daemon decides by.
-    Said(ToDaemon),
-    /// Something has happened, which the worker has logged, and when.
-    Event(Instant, Box<Event>),
-    /// A way to another node is lost, or back.
-    Way(ways::Report),
+    Account(Account),
+    /// An event that the worker has logged, and when. As JSON text: a daemon of another version may not know it.
+    Event(Instant, String),
     /// The worker ends now.
-    Farewell(Farewell),
+    Farewell(Parting),
 }
 
 /// The end of a process that the main daemon has started: tells why `what` is so, if it had to end; the exit code.
@@ -198,13 +198,15 @@ impl Channel {
     pub(crate) async fn send(&self, message: &impl Serialize, descriptors: &[BorrowedFd<'_>]) -> io::Result<()> {
         loop {
             match send_packet(self.socket.get_ref(), message, descriptors) {
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                    let room = watched(self.socket.get_ref().try_clone()?, Interest::WRITABLE)?;
-                    let _ = room.writable().await?;
-                }
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => self.room().await?,
                 sent => return sent,
             }
         }
+    }
+
+    /// Waits until the other side has room, or is gone.
+    pub(crate) async fn room(&self) -> io::Result<()> {
+        watched(self.socket.get_ref().try_clone()?, Interest::WRITABLE)?.writable().await.map(drop)
     }
 
     /// Like [`send`](Self::send), but fails when there is no room.
@@ -212,7 +214,12 @@ impl Channel {
     /// # Errors
     /// As for `send`; [`io::ErrorKind::WouldBlock`] when there is no room.
     pub(crate) fn try_send(&self, message: &impl Serialize) -> io::Result<()> {
-        send_packet(self.socket.get_ref(), message, &[])
+        self.try_send_with(message, &[])
+    }
+
+    /// The same with descriptors.
+    pub(crate) fn try_send_with(&self, message: &impl Serialize, descriptors: &[BorrowedFd<'_>]) -> io::Result<()> {
+        send_packet(self.socket.get_ref(), message, descriptors)
     }
 
     /// Whether a message waits to be read, also one of which the runtime does not know yet.
@@ -225,17 +232,19 @@ impl Channel {
     /// # Errors
     /// The packet makes no sense: the other side is another version of this program.
     pub(crate) async fn receive<T: DeserializeOwned>(&self) -> io::Result<Option<(T, Vec<OwnedFd>)>> {
-        let mut was_reset = false;
-        loop {
-            match self.socket.async_io(Interest::READABLE, receive_packet).await {
-                Ok(Some((message, descriptors))) => return Ok(Some((message?, descriptors))),
-                Ok(None) => return Ok(None),
+        self.socket.async_io(Interest::READABLE, |_| self.try_receive()).await
+    }
+
+    /// Like [`receive`](Self::receive), also before the runtime knows of the message; [`io::ErrorKind::WouldBlock`] when there is none.
+    pub(crate) fn try_receive<T: DeserializeOwned>(&self) -> io::Result<Option<(T, Vec<OwnedFd>)>> {
+        for _ in 0..2 {
+            match receive_packet(self.socket.get_ref()) {
                 // The other side has ended without reading everything. Linux tells that once, before what it has sent: its last words follow.
-                Err(error) if error.kind() == io::ErrorKind::ConnectionReset && !was_reset => was_reset = true,
-                Err(error) if error.kind() == io::ErrorKind::ConnectionReset => return Ok(None),
-                Err(error) => return Err(error),
+                Err(error) if error.kind() == io::ErrorKind::ConnectionReset => {}
+                received => return received?.map(|(message, with)| Ok((message?, with))).transpose(),
             }
         }
+        Ok(None)
     }
 }
 
@@ -273,6 +282,12 @@ impl BlockingChannel {
         }
     }
 
+    /// Whether neither a message nor the end comes for so long.
+    pub(crate) fn is_silent_for(&self, span: std::time::Duration) -> bool {
+        let wait = || poll(&mut [PollFd::new(&self.0, PollFlags::IN)], span.try_into().ok().as_ref());
+        rustix::io::retry_on_intr(wait) == Ok(0)
+    }
+
     /// Sends a message.
     ///
     /// # Errors
@@ -290,7 +305,7 @@ pub(crate) fn watched(socket: OwnedFd, interest: Interest) -> io::Result<AsyncFd
     AsyncFd::with_interest(socket, interest)
 }
 
-/// Where packets are written and arrive, one at a time. An assignment carries the secret of its resource: packets are wiped, and what grows
+/// Where packets are written and arrive, one at a time. The parts of a resource may have secrets: packets are wiped, and what grows
 /// would leave copies behind. There is room for the largest one; the system gives only as much memory as the largest one has had.
 static ROOM: Mutex<[u8; MAX_PACKET]> = Mutex::new([0; MAX_PACKET]);
 
@@ -332,7 +347,8 @@ fn receive_packet<T: DeserializeOwned>(socket: &OwnedFd) -> io::Result<Received<
     let mut control = RecvAncillaryBuffer::new(&mut space);
     let flags = RecvFlags::CMSG_CLOEXEC | RecvFlags::DONTWAIT;
     let received = recvmsg(socket, &mut [IoSliceMut::new(&mut *room)], &mut control, flags)?;
-    if received.flags.intersects(ReturnFlags::TRUNC | ReturnFlags::CTRUNC) {
+    // Descriptors for which this process has no room are missing, and the message counts all the same.
+    if received.flags.contains(ReturnFlags::TRUNC) {
         return Err(io::Error::new(io::ErrorKind::InvalidData, "a packet between daemon and worker was cut short"));
     }
     let packet = room.get_mut(..received.bytes).unwrap_or_default();
@@ -365,15 +381,15 @@ mod tests {
             let (daemon, worker) = pair().unwrap();
             let worker = Channel::new(worker).unwrap();
             let (mut reader, writer) = std::io::pipe().unwrap();
-            let serve = ToWorker::Serve { link: LinkId(7), from: "tcp4://192.0.2.1".to_string(), resuid: 3 };
-            daemon.send(&ToWorker::Order(Order::Polled), &[]).await.unwrap();
-            daemon.send(&serve, &[writer.as_fd()]).await.unwrap();
+            let adopt = ToWorker::Adopt { feeder: None, verbosity: 3 };
+            daemon.send(&ToWorker::LookAgain, &[]).await.unwrap();
+            daemon.send(&adopt, &[writer.as_fd()]).await.unwrap();
             drop((daemon, writer));
 
             let (first, none) = worker.receive::<ToWorker>().await.unwrap().unwrap();
-            assert!(matches!(first, ToWorker::Order(Order::Polled)) && none.is_empty());
+            assert!(matches!(first, ToWorker::LookAgain) && none.is_empty());
             let (second, mut passed) = worker.receive::<ToWorker>().await.unwrap().unwrap();
-            assert!(matches!(second, ToWorker::Serve { link: LinkId(7), resuid: 3, .. }));
+            assert!(matches!(second, ToWorker::Adopt { verbosity: 3, .. }));
             std::fs::File::from(passed.pop().unwrap()).write_all(b"through").unwrap();
             let mut text = String::new();
             reader.read_to_string(&mut text).unwrap();
@@ -393,17 +409,17 @@ mod tests {
             let sender = std::thread::spawn(move || {
                 run(async {
                     let channel = Channel::new(theirs).unwrap();
-                    for link in (0..COUNT).map(LinkId) {
-                        channel.send(&FromWorker::Said(ToDaemon::PrimaryGone(link)), &[]).await.unwrap();
+                    for number in 0..COUNT {
+                        channel.send(&number, &[]).await.unwrap();
                         // Slow enough for the other side to look for one that has not come yet.
                         std::thread::yield_now();
                         tokio::task::yield_now().await;
                     }
                 });
             });
-            for expected in (0..COUNT).map(LinkId) {
-                let heard = ours.receive::<FromWorker>().await.unwrap();
-                assert!(matches!(heard, Some((FromWorker::Said(ToDaemon::PrimaryGone(link)), _)) if link == expected));
+            for expected in 0..COUNT {
+                let heard = ours.receive::<u64>().await.unwrap();
+                assert!(matches!(heard, Some((number, _)) if number == expected));
             }
             assert!(ours.receive::<FromWorker>().await.unwrap().is_none());
             sender.join().unwrap();
@@ -415,11 +431,11 @@ mod tests {
         run(async {
             let (daemon, worker) = pair().unwrap();
             let worker = Channel::new(worker).unwrap();
-            daemon.send(&ToWorker::Order(Order::Polled), &[]).await.unwrap();
-            worker.send(&FromWorker::Farewell(Farewell::AsOrdered), &[]).await.unwrap();
+            daemon.send(&ToWorker::LookAgain, &[]).await.unwrap();
+            worker.send(&FromWorker::Farewell(Parting::Done), &[]).await.unwrap();
             drop(worker);
             let (last, _) = daemon.receive::<FromWorker>().await.unwrap().unwrap();
-            assert!(matches!(last, FromWorker::Farewell(Farewell::AsOrdered)));
+            assert!(matches!(last, FromWorker::Farewell(Parting::Done)));
             assert!(daemon.receive::<FromWorker>().await.unwrap().is_none());
         });
     }
@@ -428,7 +444,7 @@ mod tests {
     fn a_side_that_does_not_listen_holds_up_nobody() {
         run(async {
             let (daemon, _worker) = pair().unwrap();
-            let full = (0..100_000).find_map(|_| daemon.try_send(&ToWorker::Order(Order::Polled)).err());
+            let full = (0..100_000).find_map(|_| daemon.try_send(&ToWorker::LookAgain).err());
             assert_eq!(full.unwrap().kind(), io::ErrorKind::WouldBlock);
         });
     }
@@ -437,9 +453,38 @@ mod tests {
     fn a_message_larger_than_a_packet_is_refused() {
         run(async {
             let (daemon, _worker) = pair().unwrap();
-            let order = ToWorker::Order(Order::End { reason: "x".repeat(MAX_PACKET), hurry: false, successor: None });
+            let order = "x".repeat(MAX_PACKET);
             assert_eq!(daemon.send(&order, &[]).await.unwrap_err().kind(), io::ErrorKind::InvalidInput);
         });
+    }
+
+    /// A guardian outlives an upgrade of its daemon. When this fails, give the new field a default, or raise [`VERSION`].
+    #[test]
+    fn the_words_of_version_1_are_understood() {
+        const WORDS: &str = r#"[
+            {"version":1,"waiting":{"resource":"web","permit":PERMIT,"heritage":HERITAGE,"is":IS,
+                "runs":{"exec":{"Script":"/r"},"limits":{"start":SPAN,"stop":SPAN,"kill":null,"status":SPAN,"other":SPAN}}}},
+            [{"Adopt":{"feeder":null,"verbosity":0}},"Dismiss",{"Deadline":9},{"Feeder":"/f"},{"RenewLock":true},"LookAgain",
+                {"Brief":{"number":1,"permit":PERMIT,"will":{"state":"run","is_ending":false,"waits":HERITAGE,"stops":true,"kept":[2,3]},
+                    "commands":[{"Run":["status","why"]},{"Stop":"why"},{"Close":"why"},"Hurry",{"Watch":true},"Leave"]}}],
+            [{"Event":[9,"of a later version"]},{"Farewell":"Done"},
+                {"Account":{"number":1,"is":IS,"deeds":["Stopping","Closed","Failed",{"Watched":SPAN},"Noticed",
+                    {"Finished":[{"hook":"stop","outcome":{"ended":{"code":0}},"took":SPAN},["line"]]}]}}]
+        ]"#;
+        let text = WORDS
+            .replace("PERMIT", r#"{"epoch":7,"until":9,"budget":BUDGET}"#)
+            .replace(
+                "HERITAGE",
+                r#"{"terms":{"lease":SPAN,"budget":BUDGET},"is_forced":false,"voters":["a"],"unasked":{"Off":"b"}}"#,
+            )
+            .replace(
+                "IS",
+                r#"{"is_closed":false,"is_ending":false,"is_vital":false,"calls":["start"],"has_left_over":false}"#,
+            )
+            .replace("BUDGET", r#"{"span":SPAN,"kills":true}"#)
+            .replace("SPAN", r#"{"secs":1,"nanos":0}"#);
+        let (greeting, ..): (Greeting, Vec<ToWorker>, Vec<FromWorker>) = serde_json::from_str(&text).unwrap();
+        assert_eq!(greeting.version, VERSION);
     }
 
     #[test]

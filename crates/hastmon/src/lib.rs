@@ -1,6 +1,6 @@
 //! The shell around `hastmon-core`: sockets, processes, clocks, and the two loops that carry out what the core decides.
 //!
-//! [`daemon`] is the main daemon's loop and [`worker`] that of a worker; both are one `select!` and one `match` over actions.
+//! [`daemon`] is the main daemon's loop and [`guardian`] that of a worker; both are one `select!` and one `match` over actions.
 //! [`ctl`] is hastmonctl.
 
 pub mod checker;
@@ -8,10 +8,12 @@ pub mod cli;
 mod config_file;
 pub mod ctl;
 pub mod daemon;
+mod door;
 pub mod feeder;
 mod fence;
 mod file_name;
 pub mod forker;
+pub mod guardian;
 mod history;
 mod includes;
 mod ipc;
@@ -26,10 +28,8 @@ mod resolver;
 mod script;
 mod session;
 mod store;
-mod succession;
 mod text_file;
 mod ways;
-pub mod worker;
 
 use hastmon_core::event::{Event, Level};
 

@@ -383,8 +383,7 @@ pub(crate) fn source_to(ip: IpAddr) -> io::Result<IpAddr> {
     Ok(socket.local_addr()?.ip())
 }
 
-/// A connection on which nothing is said for so long is asked by the kernel whether it is still there. A firewall between two nodes forgets it otherwise,
-/// while the worker that has it rests.
+/// A connection on which nothing is said for so long is asked by the kernel whether it is still there. A firewall between two nodes forgets it otherwise.
 const KEEPALIVE: Duration = Duration::from_secs(60);
 
 /// Makes a connection fit for what nodes say to each other: at once, and after a long silence as well.

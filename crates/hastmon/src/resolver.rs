@@ -69,12 +69,6 @@ impl Resolver {
         Self { names: Rc::new(RefCell::new(known.collect())), ..Self::new() }
     }
 
-    /// Another process has just looked a name up.
-    pub(crate) fn learn(&self, name: String, addresses: Vec<IpAddr>) {
-        let good = Good { addresses, fresh_until: clock::now() + FRESH_FOR, is_told: true };
-        self.names.borrow_mut().entry(name).or_default().good = Some(good);
-    }
-
     /// Whether a name has ever stood for something: then nobody waits for the name service.
     pub(crate) fn knows(&self, name: &str) -> bool {
         self.names.borrow().get(name).is_some_and(|entry| entry.good.is_some())

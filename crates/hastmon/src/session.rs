@@ -173,6 +173,15 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Session<S> {
         self.theirs
     }
 
+    /// Says nothing more, and waits until the other side has read everything and hangs up.
+    pub(crate) async fn close(self) {
+        if let Some(mut open) = self.open
+            && open.stream.shutdown().await.is_ok()
+        {
+            while open.recv().await.is_ok() {}
+        }
+    }
+
     /// The next list. Cancelling it loses nothing.
     ///
     /// # Errors

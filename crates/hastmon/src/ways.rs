@@ -38,6 +38,9 @@ const FIRST_PAUSE: Duration = Duration::from_millis(500);
 /// Each further pause is twice as long, up to this one: a network that is off for weeks costs little, and is soon used when it is back.
 const LONGEST_PAUSE: Duration = Duration::from_secs(2);
 
+/// A connection that is closed waits so long for the other side to read the last words. A node that is dead holds up an exit no longer.
+const LINGER: Duration = Duration::from_millis(200);
+
 /// What has come over a link.
 #[derive(Debug)]
 pub(crate) enum Heard {
@@ -112,8 +115,9 @@ impl Line {
 
     /// Closes it when everything has left that was said.
     pub(crate) async fn close(self) {
-        if let Self::Several(bundle) = self {
-            bundle.close().await;
+        match self {
+            Self::One(session) => linger(session).await,
+            Self::Several(bundle) => bundle.close().await,
         }
     }
 }
@@ -366,6 +370,11 @@ impl Bundle {
     }
 }
 
+/// An answer to a closed socket resets the connection, and what the other side has not read by then is lost.
+async fn linger(session: Session) {
+    let _ = tokio::time::timeout(LINGER, session.close()).await;
+}
+
 /// Carries messages over one connection, until it breaks or nothing more is to be said over it.
 async fn carry(
     mut session: Session,
@@ -378,7 +387,7 @@ async fn carry(
         tokio::select! {
             message = unsent.recv() => match message {
                 Some(message) => if let Err(error) = session.send(&message).await { break error },
-                None => return,
+                None => return linger(session).await,
             },
             heard = session.recv() => match heard {
                 Ok(message) => _ = news.send(News::Heard(way, number, message)).await,

@@ -137,7 +137,7 @@ impl Admin {
             // Each of two votes is needed.
             Chore::FreezeDaemon | Chore::Cut if is_pair => {}
             Chore::PowerLoss | Chore::NewHost | Chore::Isolation if is_pair && self.cluster.fence.is_none() => {}
-            Chore::FreezeDaemon => during(world, lasts, [(Fault::Freeze(host, Whom::Daemon), Fault::Thaw(host))]),
+            Chore::FreezeDaemon => return self.freeze_daemon(world, host, runner, lasts),
             Chore::Cut => {
                 let other = self.rng.pick(&self.others(host));
                 during(world, lasts, cuts(host, &[other]));
@@ -200,9 +200,13 @@ impl Admin {
     fn restart(&mut self, world: &mut World, hosts: &[HostId]) {
         let is_at_once = self.rng.percent(50);
         for host in hosts {
-            world.apply(Fault::KillDaemon(*host));
             let away = self.rng.between((RESTART / 10, RESTART));
-            world.at(world.now() + away, Fault::StartDaemon(*host));
+            if self.rng.percent(50) {
+                world.apply(Fault::Leave(*host, away));
+            } else {
+                world.apply(Fault::KillDaemon(*host));
+                world.at(world.now() + away, Fault::StartDaemon(*host));
+            }
             world.run_for(if is_at_once { Duration::ZERO } else { self.beats(8) });
         }
         world.run_for(RESTART);
@@ -273,6 +277,16 @@ impl Admin {
             world.run_for(lasts / 2);
         }
         world.apply(Fault::ResumeResource(self.rng.pick(&self.voters)));
+    }
+
+    /// Nobody renews its lease meanwhile. That costs nothing for as long as the rest of the lease lasts, and a takeover after that.
+    fn freeze_daemon(&self, world: &mut World, host: HostId, runner: HostId, lasts: Duration) -> Price {
+        during(world, lasts, [(Fault::Freeze(host, Whom::Daemon), Fault::Thaw(host))]);
+        let resource = &world.kernel.host(host).config.resources[0];
+        if host != runner || lasts + resource.heartbeat_interval + HAND_OVER < resource.lease {
+            return Price::default();
+        }
+        Price { fenced: vec![host], ..Price::once(timing::takeover(resource) + self.hand_over()) }
     }
 
     /// A host is not heard for a while.

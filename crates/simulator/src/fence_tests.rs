@@ -60,14 +60,27 @@ fn set_fence(world: &mut World, host: HostId, fence: Behaviour, takes: Duration)
     world.apply(Fault::SetMood(host, Box::new(mood)));
 }
 
+/// Its worker has stopped the resource, and cannot tell anybody.
+#[test]
+fn a_holder_whose_daemon_stays_dead_is_fenced() {
+    for seed in 0..SEEDS {
+        let mut world = running(seed);
+        world.apply(Fault::KillDaemon(A));
+        world.run_for(BEAT * 20);
+        assert_eq!((fenced(&world), world.runs_on(B)), (vec![(B, A)], true), "seed {seed}");
+        never_twice(&world);
+    }
+}
+
 #[test]
 fn nobody_is_fenced_whatever_operators_do_among_healthy_nodes() {
-    let orders: [&[Fault]; 6] = [
+    let orders: [&[Fault]; 7] = [
         &[Fault::Operator(B, Role::Primary)],
         &[Fault::Operator(A, Role::Secondary), Fault::Operator(B, Role::Primary)],
         &[Fault::Switchover(A, Some(B))],
         &[Fault::StopDaemon(A)],
-        &[Fault::KillDaemon(A)],
+        &[Fault::KillDaemon(A), Fault::StartDaemon(A)],
+        &[Fault::Leave(A, BEAT)],
         &[Fault::KillWorker(A)],
     ];
     for (orders, seed) in orders.iter().flat_map(|orders| (0..SEEDS).map(move |seed| (orders, seed))) {

@@ -1,5 +1,6 @@
 //! All that is outside of the daemons and workers: time, hosts, and what one process tells another. Its sides are in the folder. Carries; decides nothing about roles.
 
+pub(crate) mod channels;
 pub(crate) mod disk;
 pub(crate) mod exclusion;
 pub(crate) mod faults;
@@ -12,17 +13,16 @@ pub(crate) mod scripts;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use hastmon_core::config::{Address, Config};
-use hastmon_core::daemon::{ConnId, TrunkId, WorkerId};
+use hastmon_core::config::Config;
+use hastmon_core::daemon::{ConnId, WorkerId};
+use hastmon_core::guardian::{Account, Charge};
 use hastmon_core::hooks::Exit;
-use hastmon_core::rest::Carried;
-use hastmon_core::succession::Succession;
 use hastmon_core::supervisor::WorkerExit;
 use hastmon_core::time::Instant;
 use hastmon_core::wire::request::Request;
-use hastmon_core::worker::{Assignment, LinkId, Order, ToDaemon};
 
 use crate::agenda::{Agenda, Time};
+use crate::kernel::channels::Channel;
 use crate::kernel::exclusion::Exclusion;
 use crate::kernel::faults::Fault;
 use crate::kernel::fences::{FenceId, Fences};
@@ -53,10 +53,8 @@ pub(crate) enum What {
     },
     Spawn {
         pid: Pid,
-        daemon: Pid,
-        id: WorkerId,
         host: HostId,
-        assignment: Box<Assignment>,
+        charge: Box<Charge>,
     },
     Fault(Fault),
 }
@@ -66,26 +64,26 @@ pub(crate) enum What {
 pub(crate) enum Happening {
     /// A timer, if it is still the newest one.
     Wake(u64),
+    /// A daemon has been started.
+    Begins,
     Accepted(EndId),
     Established(EndId),
     Readable(EndId),
     Closed(EndId),
-    /// A connection, or an attempt to make one, has had its time.
-    LinkDeadline(LinkId),
+    /// A connection to another node has had its time to be answered.
+    CallDeadline(EndId),
     /// A caller has had its time to speak.
     TalkDeadline(ConnId),
-    ComplaintDeadline(EndId),
-    /// A trunk has had its time to be opened.
-    TrunkDeadline(TrunkId),
     HookExited(u64, Exit),
     /// The fence script is called for a node.
     FenceBegins(String),
     /// It has ended.
     FenceExited(String, Exit),
     FromWorker(WorkerId, FromWorker),
-    ToWorker(ToWorker),
-    /// To a primary whose daemon is gone: the worker of the next one is there.
-    Successor(Succession),
+    /// There is something in the channel of a worker.
+    ToWorker,
+    /// A worker without a daemon tells an original over this connection that it is stopping.
+    Beat(EndId),
     Control(Request),
     Terminate,
     Hangup,
@@ -103,31 +101,11 @@ pub(crate) enum Happening {
 #[derive(Debug)]
 pub(crate) enum FromWorker {
     Started(Pid),
-    Said(ToDaemon),
+    Said(Account),
     /// Not by the worker: nothing else is on its way.
     HeardOut,
     Gone(WorkerExit),
 }
-
-/// What a daemon tells a worker.
-#[derive(Debug)]
-pub(crate) enum ToWorker {
-    Order(Order),
-    Serve {
-        link: LinkId,
-        from: Address,
-        asks: EndId,
-        answers: EndId,
-        resuid: u64,
-    },
-    /// The daemon's end of the channel is closed.
-    Gone,
-}
-
-/// How long a message between processes of one host takes.
-const CHANNEL_DELAY: (Duration, Duration) = (Duration::from_micros(20), Duration::from_micros(300));
-/// How long a process takes to begin.
-const SPAWN_DELAY: (Duration, Duration) = (Duration::from_millis(1), Duration::from_millis(5));
 
 #[derive(Debug)]
 pub(crate) struct Kernel {
@@ -147,16 +125,16 @@ pub(crate) struct Kernel {
     pub(crate) exclusion: Exclusion,
     /// Nodes speak protocol 1 and take the lease; otherwise protocol 0.
     pub(crate) lease: bool,
-    /// What was sent last over a channel arrives then.
-    channels: BTreeMap<(Pid, Pid), Time>,
+    /// By worker.
+    pub(crate) channels: BTreeMap<Pid, Channel>,
     /// Processes that have not begun yet.
     pub(super) beginning: BTreeMap<Pid, HostId>,
     /// Workers that their daemon kills.
     pub(super) to_kill: Vec<Pid>,
-    /// What the timers of workers that rest say of their leases.
-    pub(super) carried: BTreeMap<Pid, Carried>,
-    /// How often a worker went to rest.
-    pub(crate) rests: usize,
+    /// How often a daemon has called `status` for a calm resource.
+    pub(crate) checks: usize,
+    /// How often a daemon has adopted a worker.
+    pub(crate) adoptions: usize,
     next_id: u64,
 }
 
@@ -179,8 +157,8 @@ impl Kernel {
             channels: BTreeMap::new(),
             beginning: BTreeMap::new(),
             to_kill: Vec::new(),
-            carried: BTreeMap::new(),
-            rests: 0,
+            checks: 0,
+            adoptions: 0,
             next_id: 0,
         }
     }
@@ -237,40 +215,8 @@ impl Kernel {
         }
     }
 
-    /// Over the channel between two processes: in order.
-    pub(crate) fn send_on_channel(&mut self, from: Pid, to: Pid, what: Happening) {
-        let delay = self.rng.between(CHANNEL_DELAY);
-        let last = self.channels.entry((from, to)).or_default();
-        *last = (self.now + delay).max(*last);
-        self.agenda.add(*last, What::Process(to, what));
-    }
-
-    /// Starts the process of a worker; `None` when the host has no more.
-    pub(crate) fn spawn(
-        &mut self,
-        host: HostId,
-        daemon: Pid,
-        id: WorkerId,
-        assignment: Box<Assignment>,
-    ) -> Option<Pid> {
-        if self.host(host).no_processes_left {
-            return None;
-        }
-        let pid = Pid(self.new_id());
-        let begins = self.now + self.rng.between(SPAWN_DELAY);
-        self.channels.insert((daemon, pid), begins);
-        self.beginning.insert(pid, host);
-        self.agenda.add(begins, What::Spawn { pid, daemon, id, host, assignment });
-        Some(pid)
-    }
-
     /// Takes the lock on the resource of a host, if nobody else has it.
     pub(crate) fn lock(&mut self, host: HostId, pid: Pid) -> bool {
         *self.host_mut(host).lock.get_or_insert(pid) == pid
-    }
-
-    /// A process that is gone says nothing more; what it has said is still on its way.
-    pub(crate) fn forget_channels_from(&mut self, pid: Pid) {
-        self.channels.retain(|(from, _), _| *from != pid);
     }
 }

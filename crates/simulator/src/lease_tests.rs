@@ -63,15 +63,17 @@ fn an_isolated_primary_stops_before_another_node_starts() {
 }
 
 #[test]
-fn without_a_main_daemon_for_good_the_resource_is_stopped_after_a_lease_and_given_back() {
-    let worst = worst(20, |seed| {
+fn with_a_main_daemon_that_stays_dead_or_frozen_the_resource_ends_with_its_lease_and_is_taken_over() {
+    let worst = worst(40, |seed| {
         let mut world = running(seed);
-        world.apply(Fault::KillDaemon(A));
+        world.apply(if seed % 2 == 0 { Fault::KillDaemon(A) } else { Fault::Freeze(A, Whom::Daemon) });
+        let ran = world.until(BEAT * 31 / 10, "it is stopped on a", |world| !world.runs_on(A));
+        assert!(ran > BEAT * 19 / 10, "{ran:?}, seed {seed}");
         let took = world.until(BEAT * 7, "it runs on b", |world| world.runs_on(B));
         never_twice(&world);
-        took
+        ran + took
     });
-    assert!(worst <= BEAT * 3 + Duration::from_millis(500), "{worst:?}");
+    assert!(worst <= Duration::from_millis(4_300), "{worst:?}");
 }
 
 #[test]
@@ -81,12 +83,15 @@ fn a_daemon_that_is_killed_and_started_again_costs_the_resource_nothing() {
             let mut world = Cluster { heartbeat: beat, ..Cluster::three() }.with_lease().build(seed, Detail::Story);
             world.until(BEAT * 5, "it runs on a", |world| world.runs_on(A));
             let before = world.kernel.exclusion.changes.len();
-            for away in [Duration::from_micros(50), BEAT / 10, BEAT] {
+            for away in [Duration::from_micros(50), beat / 10, beat] {
                 world.run_for(BEAT * 3);
                 world.apply(Fault::KillDaemon(A));
                 world.run_for(away);
                 world.apply(Fault::StartDaemon(A));
             }
+            // One that makes way has its time, however short the lease is.
+            world.run_for(BEAT * 3);
+            world.apply(Fault::Leave(A, BEAT * 3 / 2));
             world.run_for(BEAT * 9);
             assert_eq!(world.kernel.exclusion.changes.len(), before, "it ran all the time, seed {seed}");
             assert_eq!(world.role(A), Some(Role::Primary));

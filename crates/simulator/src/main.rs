@@ -1,6 +1,6 @@
 //! A deterministic simulator: whole clusters on one virtual clock.
 //!
-//! Each node has a real [`Daemon`](hastmon_core::daemon::Daemon) and its real [`Worker`](hastmon_core::worker::Worker)s; around them are
+//! Each node has a real [`Daemon`](hastmon_core::daemon::Daemon) and its real [`Guardian`](hastmon_core::guardian::Guardian)s; around them are
 //! a network that behaves like TCP, disks, scripts that take their time and fail, and faults. Everything that is left to chance comes from one
 //! seed, so that a run can be replayed.
 //!

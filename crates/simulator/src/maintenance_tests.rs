@@ -229,7 +229,7 @@ fn a_primary_says_who_refuses_its_vote_for_other_nodes() {
     assert_eq!(status.may_fail, Some(0));
 }
 
-/// The primary of two hosts never rests, and calls it itself.
+/// The primary of two hosts is never calm, and calls it itself.
 #[test]
 fn a_status_that_has_become_slower_is_still_called_at_each_heartbeat() {
     let mut world = running(&Cluster { fence: Some(" fence /bin/fence\n"), ..hosts(2) }, 0);

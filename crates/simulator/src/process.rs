@@ -4,14 +4,12 @@ use hastmon_core::time::Instant;
 
 use crate::kernel::Kernel;
 use crate::kernel::ids::{HostId, Pid};
-use hastmon_core::worker::Farewell;
 
 /// Whether a process goes on after something has happened to it.
-#[derive(Debug)]
+#[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Life {
     GoesOn,
-    /// It ends in order; a worker says farewell.
-    Ends(Option<Farewell>),
+    Ends,
 }
 
 /// The timer of a process: only the deadline that was set last counts.

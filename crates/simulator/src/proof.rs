@@ -76,8 +76,9 @@ pub(crate) struct Outcome {
     pub(crate) recovered_in: Option<f64>,
     pub(crate) simulated: Duration,
     pub(crate) faults: BTreeMap<&'static str, usize>,
-    /// How often a worker went to rest.
-    pub(crate) rests: usize,
+    /// How often a daemon has called `status` for a calm resource, and adopted a worker.
+    checks: usize,
+    adoptions: usize,
 }
 
 impl Outcome {
@@ -89,7 +90,8 @@ impl Outcome {
             longest_overlap: exclusion.longest_overlap(world.now()),
             simulated: world.now(),
             faults: world.faults.clone(),
-            rests: world.kernel.rests,
+            checks: world.kernel.checks,
+            adoptions: world.kernel.adoptions,
             ..Self::default()
         }
     }
@@ -269,7 +271,8 @@ pub(crate) struct Summary {
     runs: usize,
     simulated: Duration,
     faults: BTreeMap<&'static str, usize>,
-    rests: usize,
+    checks: usize,
+    adoptions: usize,
     overlaps: usize,
     longest_overlap: (Duration, u64),
     /// In heartbeats, each with its seed.
@@ -285,7 +288,8 @@ impl Summary {
         let before = self.hours();
         self.runs += 1;
         self.simulated += outcome.simulated;
-        self.rests += outcome.rests;
+        self.checks += outcome.checks;
+        self.adoptions += outcome.adoptions;
         if (before / TOLD_EVERY_HOURS).floor() < (self.hours() / TOLD_EVERY_HOURS).floor() {
             eprintln!("so far {:.0} cluster hours in {} runs, seeds from {}", self.hours(), self.runs, plan.seed);
         }
@@ -324,7 +328,7 @@ impl Summary {
         let faults: Vec<_> = self.faults.iter().map(|(name, count)| format!("{count} {name}")).collect();
         println!("{:.1} cluster hours in {} runs", self.hours(), self.runs);
         println!("faults: {}", faults.join(", "));
-        println!("workers went to rest {} times", self.rests);
+        println!("{} workers adopted, {} checks of calm resources", self.adoptions, self.checks);
         if !self.recoveries.is_empty() {
             println!(
                 "runs again after all faults: median {median:.1}, worst {worst:.1} heartbeats (seed {worst_seed})"
@@ -430,7 +434,7 @@ pub(crate) fn takeover(seed: u64, beat: Duration) -> Duration {
     cluster = cluster.with_lease();
     let mut world = cluster.build(seed, Detail::Off);
     world.until(Duration::from_secs(5) + beat * 10, "it runs on a", |world| world.runs_on(HostId(0)));
-    // By then workers rest.
+    // By then the resource is calm.
     let anywhere = world.kernel.rng.between((beat * 12, beat * 13));
     world.run_for(anywhere);
     world.apply(Fault::PowerLoss(HostId(0)));

@@ -127,10 +127,7 @@ impl Storm {
             9 => vec![(now, Fault::StopDaemon(any)), (lasts, Fault::StartDaemon(any))],
             // To replace a worker takes a little of the budget.
             10 if self.is_tight() => vec![(now, Fault::Freeze(any, Whom::Daemon)), (lasts, Fault::Thaw(any))],
-            10 => {
-                let whom = self.rng.pick(&[Whom::Daemon, Whom::Workers]);
-                vec![(now, Fault::Freeze(any, whom)), (lasts, Fault::Thaw(any))]
-            }
+            10 => self.freeze(any, lasts),
             11 => self.stand_still(any),
             12 => vec![(now, Fault::DiskFails(any, true)), (lasts, Fault::DiskFails(any, false))],
             13 => {
@@ -162,6 +159,16 @@ impl Storm {
             27 => self.hasty_steps(world, runner),
             other => self.beyond(other, any, runner, lasts),
         }
+    }
+
+    /// One process stands still. A worker is needed only when the lease ends, so its host is often cut off as well.
+    fn freeze(&mut self, host: HostId, lasts: Duration) -> Vec<(Time, Fault)> {
+        let whom = self.rng.pick(&[Whom::Daemon, Whom::Workers]);
+        let mut plan = vec![(Duration::ZERO, Fault::Freeze(host, whom)), (lasts, Fault::Thaw(host))];
+        if whom == Whom::Workers && self.rng.percent(60) {
+            plan.extend(self.isolate(host, lasts));
+        }
+        plan
     }
 
     /// A host does nothing for a while that it can afford.

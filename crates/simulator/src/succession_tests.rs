@@ -1,4 +1,4 @@
-//! From one worker to the next on the same host: daemons that are replaced, and workers that die with something in hand.
+//! From one process to the next on the same host: daemons that are replaced, and workers that die with something in hand.
 
 use std::time::Duration;
 
@@ -31,7 +31,7 @@ fn running(seed: u64) -> World {
 }
 
 fn epoch(world: &World) -> Option<u64> {
-    world.workers(A).next()?.core.epoch()
+    world.workers(A).next()?.core.permit()?.epoch
 }
 
 #[test]
@@ -103,7 +103,7 @@ fn all_daemons_may_be_away_for_the_lease_less_a_heartbeat_and_the_time_to_renew_
 }
 
 #[test]
-fn a_worker_that_waits_for_a_slow_start_of_the_one_before_is_not_taken_for_silent() {
+fn a_worker_that_is_adopted_during_a_slow_start_is_not_taken_for_silent() {
     for seed in 0..SEEDS {
         let mut cluster = Cluster::three().with_lease();
         cluster.start_timeout = BEAT * 20;
@@ -196,5 +196,53 @@ fn what_is_forced_while_its_lease_runs_out_outlives_that() {
         world.apply(Fault::Force(A));
         world.run_for(BEAT * 60);
         assert_eq!(world.kernel.exclusion.changes.len(), 1, "it ran all the time, seed {seed}");
+    }
+}
+
+#[test]
+fn a_daemon_may_die_before_any_of_its_actions() {
+    let stories: [&[Fault]; 6] = [
+        &[Fault::KillDaemon(A), Fault::StartDaemon(A)],
+        &[Fault::Leave(A, BEAT / 10)],
+        &[Fault::Retime(A)],
+        &[Fault::Switchover(A, Some(B))],
+        &[Fault::Reload(A)],
+        &[Fault::ResourceDies(A)],
+    ];
+    for (at, story) in stories.into_iter().enumerate() {
+        for (actions, is_cut_off) in (0..40).flat_map(|actions| [(actions, false), (actions, true)]) {
+            let mut world = Cluster::three().with_lease().build(actions as u64, Detail::Story);
+            world.run_for(BEAT * 12);
+            world.apply(Fault::CrashDaemon(A, actions, BEAT / 10));
+            story.iter().for_each(|fault| world.apply(fault.clone()));
+            world.until(BEAT * 30, "it dies", |world| world.kernel.host(A).crash.is_none());
+            if is_cut_off {
+                world.isolate(A);
+            }
+            world.run_for(BEAT * 10);
+            let exclusion = &world.kernel.exclusion;
+            assert!(exclusion.broken().is_empty() && world.has_run_for(BEAT * 4), "{story:?}, {actions}, {is_cut_off}");
+            // The first three interrupt nothing by themselves.
+            assert!(is_cut_off || at >= 3 || exclusion.changes.len() == 1, "{story:?}, {actions}");
+        }
+    }
+}
+
+#[test]
+fn a_daemon_may_hang_for_any_time_between_finding_a_worker_and_adopting_it() {
+    for tenths in 0..60 {
+        let mut world = running(tenths.into());
+        world.apply(Fault::SetMood(
+            A,
+            Box::new(Mood { kill_takes: (BEAT / 2, BEAT * 9 / 10), stops_last: true, ..Mood::good() }),
+        ));
+        world.apply(Fault::KillDaemon(A));
+        world.apply(Fault::HangInStart(A));
+        world.run_for(BEAT * tenths / 10);
+        world.apply(Fault::StartDaemon(A));
+        world.run_for(BEAT * 10);
+        let exclusion = &world.kernel.exclusion;
+        assert!(exclusion.broken().is_empty() && world.has_run_for(BEAT * 5), "{tenths}");
+        assert!(exclusion.changes.len() <= if tenths < 19 { 1 } else { 3 }, "{tenths}");
     }
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use hastmon_core::config::Config;
+use hastmon_core::guardian::Parting;
 use hastmon_core::supervisor::WorkerExit;
 use hastmon_core::types::Role;
 use hastmon_core::wire::detail::Detail;
@@ -17,10 +18,11 @@ use crate::kernel::faults::Fault;
 use crate::kernel::fences::{self, FenceId};
 use crate::kernel::host::RESOURCE;
 use crate::kernel::ids::{HostId, Pid};
-use crate::kernel::{FromWorker, Happening, Kernel, ToWorker, What};
+use crate::kernel::{FromWorker, Happening, Kernel, What};
 use crate::process::Life;
 use crate::worker_process::WorkerProcess;
 
+mod daemons;
 mod excused;
 mod faults;
 mod recovery;
@@ -158,13 +160,11 @@ impl World {
                 self.kernel.fence_steps(id, step);
             }
             What::Disk { host, pid, id } => self.kernel.disk_writes(host, pid, id),
-            What::Spawn { pid, daemon, id, host, assignment } => {
+            What::Spawn { pid, host, charge } => {
                 if self.kernel.beginning.remove(&pid).is_some() {
-                    let mut beginner = Box::new(Beginner::new(pid, host, daemon, id, *assignment));
-                    let next = beginner.look(&mut self.kernel);
-                    beginner.tell_daemon(&mut self.kernel, FromWorker::Started(pid));
-                    self.processes.insert(pid, Process::Beginner(beginner));
-                    self.begin_or_end(pid, next);
+                    self.kernel.tell_daemon(pid, FromWorker::Started(pid));
+                    self.processes.insert(pid, Process::Beginner(Box::new(Beginner::new(pid, host, *charge))));
+                    self.happen_to(pid, Happening::Wake(0));
                 }
             }
             What::Fault(fault) => self.apply(fault),
@@ -177,11 +177,12 @@ impl World {
             return;
         }
         if let Some(Process::Beginner(beginner)) = self.processes.get_mut(&pid) {
-            let next = beginner.handle(&mut self.kernel, happening);
+            let next = beginner.handle(&mut self.kernel, &happening);
             return self.begin_or_end(pid, next);
         }
+        let may_crash = self.processes.get(&pid).is_some_and(|process| self.may_crash(process.host()));
         let life = match self.processes.get_mut(&pid) {
-            Some(Process::Daemon(daemon)) => daemon.handle(&mut self.kernel, happening),
+            Some(Process::Daemon(daemon)) => daemon.handle(&mut self.kernel, happening, may_crash),
             Some(Process::Worker(worker)) => worker.handle(&mut self.kernel, happening),
             Some(Process::Beginner(_)) | None => return self.happen_to_nobody(happening),
         };
@@ -190,25 +191,19 @@ impl World {
 
     /// Connections that were on their way to a process that is gone are closed with it.
     fn happen_to_nobody(&mut self, happening: Happening) {
-        match happening {
-            Happening::ToWorker(ToWorker::Serve { asks, answers, .. }) => {
-                self.kernel.close(asks);
-                self.kernel.close(answers);
-            }
-            Happening::Accepted(end) => self.kernel.close(end),
-            _ => {}
+        if let Happening::Accepted(end) = happening {
+            self.kernel.close(end);
         }
     }
 
     fn begin_or_end(&mut self, pid: Pid, next: Next) {
         match next {
             Next::Waits => {}
-            Next::Ends(farewell) => self.end(pid, WorkerExit::Farewell(farewell)),
+            Next::Ends(parting) => self.end(pid, WorkerExit::Farewell(parting.into())),
             Next::Begins => {
                 let Some(Process::Beginner(beginner)) = self.processes.remove(&pid) else { return };
-                let Beginner { host, daemon, id, assignment, unheard, .. } = *beginner;
-                unheard.into_iter().for_each(|happening| self.kernel.soon(pid, happening));
-                let (worker, life) = WorkerProcess::start(&mut self.kernel, (host, pid), (daemon, id), assignment);
+                self.kernel.soon(pid, Happening::ToWorker);
+                let (worker, life) = WorkerProcess::start(&mut self.kernel, beginner.host, pid, beginner.charge);
                 self.processes.insert(pid, Process::Worker(Box::new(worker)));
                 self.live_or_end(pid, life);
             }
@@ -216,59 +211,32 @@ impl World {
     }
 
     fn live_or_end(&mut self, pid: Pid, life: Life) {
-        match life {
-            Life::GoesOn => {}
-            Life::Ends(farewell) => {
-                let exit = farewell.map_or(WorkerExit::Code(0), WorkerExit::Farewell);
-                self.end(pid, exit);
-            }
+        if life == Life::Ends {
+            self.end(pid, WorkerExit::Farewell(Parting::Done.into()));
         }
     }
 
     fn kill(&mut self, pid: Pid) {
-        if self.kernel.beginning.remove(&pid).is_some() {
-            let daemons = self.processes.values().filter_map(|process| match process {
-                Process::Daemon(daemon) => Some(daemon),
-                Process::Beginner(_) | Process::Worker(_) => None,
-            });
-            let parent =
-                daemons.flat_map(|daemon| daemon.workers.iter().map(|(id, worker)| (daemon.pid, *id, *worker)));
-            if let Some((daemon, id, _)) = parent.into_iter().find(|(_, _, worker)| *worker == pid) {
-                let gone = FromWorker::Gone(WorkerExit::Signal(9));
-                self.kernel.send_on_channel(pid, daemon, Happening::FromWorker(id, gone));
-            }
-        }
+        self.kernel.beginning.remove(&pid);
         self.end(pid, WorkerExit::Signal(9));
     }
 
     /// A process is gone; its descriptors are closed, and those who are connected to it find out.
     fn end(&mut self, pid: Pid, exit: WorkerExit) {
         self.frozen.remove(&pid);
-        let Some(process) = self.processes.remove(&pid) else { return };
+        match self.processes.remove(&pid) {
+            Some(Process::Daemon(daemon)) => return self.end_daemon(&daemon),
+            Some(worker) if self.kernel.host(worker.host()).lock == Some(pid) => {
+                self.kernel.whisper(worker.host(), "worker", || format!("ends: {exit:?}"));
+                let is_alone = matches!(worker, Process::Worker(_)) && !self.kernel.is_attended(worker.host(), pid);
+                let host = self.kernel.host_mut(worker.host());
+                (host.lock, host.is_lock_left) = (None, is_alone && !matches!(exit, WorkerExit::Farewell(_)));
+            }
+            Some(_) | None => {}
+        }
+        self.kernel.tell_daemon(pid, FromWorker::Gone(exit));
+        self.kernel.channels.remove(&pid);
         self.kernel.close_all_of(pid);
-        let host = self.kernel.host_mut(process.host());
-        if host.lock.take_if(|holder| *holder == pid).is_some() {
-            host.waiting = None;
-            let is_alone =
-                matches!(&process, Process::Worker(worker) if worker.daemon.is_none() || worker.daemon != host.daemon);
-            host.is_lock_left = is_alone && !matches!(exit, WorkerExit::Farewell(_));
-        }
-        match process {
-            Process::Daemon(daemon) => {
-                self.kernel.tell(daemon.host, "daemon", || "is gone".to_string());
-                self.kernel.host_mut(daemon.host).daemon = None;
-                self.kernel.cut_off_writes(daemon.host, Some(pid));
-                for worker in daemon.workers.values() {
-                    self.kernel.send_on_channel(pid, *worker, Happening::ToWorker(ToWorker::Gone));
-                }
-            }
-            Process::Beginner(beginner) => beginner.tell_daemon(&mut self.kernel, FromWorker::Gone(exit)),
-            Process::Worker(worker) => {
-                self.kernel.whisper(worker.host, "worker", || format!("{} ends: {exit:?}", worker.id.0));
-                worker.tell_daemon(&mut self.kernel, FromWorker::Gone(exit));
-            }
-        }
-        self.kernel.forget_channels_from(pid);
     }
 
     /// What `hastmonctl status` says on a host, if its daemon answers.

@@ -1,5 +1,6 @@
-//! A main daemon whose callers and workers say anything.
+//! A whole daemon with real guardians, among nodes that say anything.
 
+use super::called::Called;
 use super::*;
 
 struct Daemons {
@@ -9,12 +10,12 @@ struct Daemons {
     last_seq: u64,
     /// Who is connected by protocol 1.
     open: BTreeSet<ConnId>,
-    /// Those of them that speak for workers that rest.
-    greeted: BTreeSet<ConnId>,
-    /// What the daemon has opened, and wants to know.
-    trunks: Vec<TrunkId>,
-    checks: Vec<u64>,
-    workers: BTreeSet<WorkerId>,
+    /// Those of them that speak in bundles.
+    shared: BTreeSet<ConnId>,
+    called: Called,
+    /// With what `status` says while all is well.
+    checks: Vec<(u64, i32)>,
+    guardians: Guardians,
     records: Vec<u64>,
     /// Answers that no record stands behind would be a vote that a crash forgets.
     written: bool,
@@ -34,10 +35,10 @@ pub(crate) fn daemon(data: &[u8]) {
         last_conn: 0,
         last_seq: 0,
         open: BTreeSet::new(),
-        greeted: BTreeSet::new(),
-        trunks: Vec::new(),
+        shared: BTreeSet::new(),
+        called: Called::default(),
         checks: Vec::new(),
-        workers: BTreeSet::new(),
+        guardians: Guardians::default(),
         records: Vec::new(),
         written: false,
         is_found: false,
@@ -63,12 +64,15 @@ impl Daemons {
                 self.tell(DaemonInput::Timer);
             }
             2 => {
-                self.now = self.daemon.next_deadline().unwrap_or(self.now).max(self.now);
+                // The end of time stands for never.
+                let due = self.daemon.next_deadline().filter(|due| due.as_nanos() < u64::MAX);
+                self.now = due.unwrap_or(self.now).max(self.now);
                 self.tell(DaemonInput::Timer);
             }
             3 | 4 => self.hello(input),
             5..=7 => self.say(input),
-            8 => self.mind_resting(input),
+            8 if input.byte() % 16 == 1 => self.go_well(input.below(8)),
+            8 => self.called.answer(input).into_iter().for_each(|answer| self.tell(answer)),
             9 => {
                 let all: Vec<ConnId> = self.open.iter().copied().collect();
                 if let Some(conn) = input.one_of(&all) {
@@ -93,68 +97,64 @@ impl Daemons {
         ConnId(self.last_conn)
     }
 
-    /// What becomes of trunks, and of the calls for workers that rest.
-    fn mind_resting(&mut self, input: &mut Input<'_>) {
-        let trunk = input.one_of(&self.trunks).unwrap_or(TrunkId(0));
-        match input.byte() % 6 {
-            0 => self.tell(DaemonInput::TrunkUp(trunk)),
-            1 => self.tell(DaemonInput::TrunkLost(trunk)),
-            2 | 3 => {
-                let numbers = if input.flag() { Vec::new() } else { vec![input.byte().into()] };
-                let changed = Sessions { round: input.byte().into(), numbers };
-                self.tell(DaemonInput::TrunkSaid(trunk, changed.encode()));
+    /// All that the daemon asks for works, for so many seconds: chance alone would never get a lease, or a calm resource.
+    fn go_well(&mut self, seconds: usize) {
+        let end = self.now + Duration::from_secs(seconds as u64);
+        for _ in 0..MAX_LAST_STEPS {
+            self.write(&mut Input::new(&[1]));
+            self.end_checks(None, Duration::ZERO);
+            let heard = self.guardians.hear_any(self.now).or_else(|| self.called.answer(&mut Input::new(&[])));
+            if heard.is_none() && self.records.is_empty() {
+                let Some(due) = self.daemon.next_deadline().filter(|due| *due <= end) else { return };
+                self.now = due;
             }
-            4 => {
-                let list = input.peer_list();
-                self.tell(DaemonInput::TrunkSaid(trunk, list));
-            }
-            _ => {
-                let (exit, took) = (Exit::Code((input.byte() % 3).into()), span(input));
-                let all = std::mem::take(&mut self.checks).into_iter();
-                let checked = all.map(|id| Checked { id, exit: exit.clone(), took, output: Vec::new() }).collect();
-                self.tell(DaemonInput::Checked(checked));
-            }
+            self.tell(heard.unwrap_or(DaemonInput::Timer));
         }
     }
 
-    fn greet(&mut self, input: &mut Input<'_>, caller: Caller) {
-        let conn = self.conn();
-        let (version, resource) = ("1".to_string(), RESOURCE.to_string());
-        self.open.insert(conn);
-        self.greeted.insert(conn);
-        let message = Greeting { version, node: node(input), resource }.encode();
-        self.tell(DaemonInput::Hello { conn, caller, message });
+    fn end_checks(&mut self, code: Option<i32>, took: Duration) {
+        for (id, usual) in std::mem::take(&mut self.checks) {
+            let exit = Exit::Code(code.unwrap_or(usual));
+            self.tell(DaemonInput::Checked(vec![Checked { id, exit, took, output: Vec::new() }]));
+        }
     }
 
     fn hello(&mut self, input: &mut Input<'_>) {
         let conn = self.conn();
-        let hello = Hello {
-            protocols: if input.byte().is_multiple_of(8) { (input.byte(), input.byte()) } else { (1, 1) },
-            version: "1".to_string(),
-            node: node(input),
-            resource: if input.byte().is_multiple_of(8) { input.text() } else { RESOURCE.to_string() },
-            role: role(input),
-            priority: input.int32(),
-            voters: voters(input),
-            asks_holder: input.flag(),
-            life: None,
-        };
+        let mut message = hello(input).encode();
         let peer = SocketAddr::new(IpAddr::V4(Ipv4Addr::new(192, 0, 2, 2 + input.byte() % 4)), 40_000);
         let caller = Caller::Network { peer, local: SocketAddr::from(([192, 0, 2, 1], 8458)) };
         if input.byte().is_multiple_of(4) {
-            return self.greet(input, caller);
+            self.shared.insert(conn);
+            message = bundle::with_first_session(message, 0);
         }
         self.open.insert(conn);
-        self.tell(DaemonInput::Hello { conn, caller, message: hello.encode() });
+        self.tell(DaemonInput::Hello { conn, caller, message });
     }
 
     fn say(&mut self, input: &mut Input<'_>) {
         let all: Vec<ConnId> = self.open.iter().copied().collect();
         let Some(conn) = input.one_of(&all) else { return };
-        if self.greeted.contains(&conn) {
-            let numbers = all.iter().map(|conn| conn.0).take(input.byte().into()).collect();
-            return self.tell(DaemonInput::Said(conn, Sessions { round: 1, numbers }.encode()));
+        let message = if self.shared.contains(&conn) { self.bundle(input) } else { self.said(input) };
+        self.tell(DaemonInput::Said(conn, message));
+    }
+
+    fn bundle(&mut self, input: &mut Input<'_>) -> List {
+        let mut bundle =
+            Bundle { round: number(input), again: (0..).take(input.below(4)).collect(), items: Vec::new() };
+        for _ in 0..input.below(4) {
+            let item = match input.byte() % 16 {
+                0..=10 => Item::Say(self.said(input).encode()),
+                11..=13 => Item::Open(hello(input).encode().encode()),
+                14 => Item::Close,
+                _ => return input.peer_list(),
+            };
+            bundle.items.push(((input.byte() % 3).into(), item));
         }
+        bundle.encode()
+    }
+
+    fn said(&mut self, input: &mut Input<'_>) -> List {
         self.last_seq += 1;
         let said = match input.byte() % 9 {
             0..=3 => {
@@ -175,12 +175,9 @@ impl Daemons {
             6 => Said::Fenced { node: node(input), epoch: number(input) },
             7 if input.flag() => Said::Outranks,
             7 => Said::Fetch,
-            _ => {
-                let list = input.peer_list();
-                return self.tell(DaemonInput::Said(conn, list));
-            }
+            _ => return input.peer_list(),
         };
-        self.tell(DaemonInput::Said(conn, said.encode()));
+        said.encode()
     }
 
     fn write(&mut self, input: &mut Input<'_>) {
@@ -197,60 +194,20 @@ impl Daemons {
     }
 
     fn hear_worker(&mut self, input: &mut Input<'_>) {
-        let all: Vec<WorkerId> = self.workers.iter().copied().collect();
-        let Some(id) = input.one_of(&all) else { return };
-        let said = match input.byte() % 14 {
-            0..=2 => {
-                let (theirs, mut counts) = (voters(input).digest(), hastmon_core::lease::counts::Counts::default());
-                counts.note("b", Some(theirs));
-                let lease = LeaseReport {
-                    epoch: input.flag().then(|| number(input)),
-                    until: input.flag().then(|| self.now + span(input)),
-                    is_forced: input.flag(),
-                    in_reach: input.byte().into(),
-                    votes: u32::MAX,
-                    voters: input.byte().into(),
-                    turn_awaited: input.flag(),
-                    waits: input.flag().then(|| input.text()),
-                    in_force: vec![("b".to_string(), theirs)],
-                    counts,
-                    ..LeaseReport::default()
-                };
-                let lateness = input.flag().then(|| span(input));
-                let remotes = Vec::new();
-                let report = Report {
-                    state: state(input),
-                    attempts: 1,
-                    remotes,
-                    ended: 0,
-                    lease: Some(lease),
-                    lateness,
-                    statuses: Vec::new(),
-                    failures: Vec::new(),
-                };
-                DaemonInput::Worker(id, ToDaemon::Report(Box::new(report)))
-            }
-            3 => DaemonInput::Worker(id, ToDaemon::Ask(ask(input, "a".to_string()))),
-            4 => DaemonInput::Worker(id, ToDaemon::Release(release(input, "a".to_string()))),
-            5 => DaemonInput::Worker(id, ToDaemon::Won(grant(input))),
+        let Some(id) = input.one_of(&self.guardians.ids()) else { return };
+        let code = (input.byte() % 3).into();
+        match input.byte() % 8 {
+            0..=4 => self.guardians.hear(self.now, id, Some(code)).into_iter().for_each(|heard| self.tell(heard)),
+            5 => self.end_checks(Some(code), span(input)),
             6 => {
-                let (resource, exit) = (RESOURCE.to_string(), Exit::Code((input.byte() % 2).into()));
-                DaemonInput::FenceExited { resource, node: node(input), exit, output: Vec::new() }
+                let (resource, exit) = (RESOURCE.to_string(), Exit::Code(code));
+                self.tell(DaemonInput::FenceExited { resource, node: node(input), exit, output: Vec::new() });
             }
-            7 => DaemonInput::Worker(id, ToDaemon::HandOverRefused(input.text())),
-            10 | 11 => DaemonInput::Worker(id, ToDaemon::MayRest(duties(input))),
-            12 => DaemonInput::Worker(id, ToDaemon::Alive),
-            13 => DaemonInput::Worker(id, ToDaemon::Woke),
-            how => {
-                self.workers.remove(&id);
-                let exit = match how {
-                    8 => WorkerExit::Farewell(Farewell::HandedOver(node(input))),
-                    _ => WorkerExit::Signal(9),
-                };
-                DaemonInput::WorkerExited(id, exit)
+            _ => {
+                self.guardians.remove(id);
+                self.tell(DaemonInput::WorkerExited(id, WorkerExit::Signal(9)));
             }
-        };
-        self.tell(said);
+        }
     }
 
     fn operate(&mut self, input: &mut Input<'_>) {
@@ -275,58 +232,48 @@ impl Daemons {
 
     fn carry_out(&mut self, actions: Vec<Action>) {
         assert!(actions.len() <= MAX_ACTIONS, "{} actions", actions.len());
+        let mut doubted = Vec::new();
         for action in actions {
+            self.guardians.carry_out(self.now, &action);
+            self.called.carry_out(&action);
             match action {
-                Action::Tell { conn, message } => {
-                    assert!(self.open.contains(&conn), "{conn:?} is not connected");
-                    if self.greeted.contains(&conn) {
-                        Sessions::decode(&message).expect("what we say can be read");
-                        continue;
-                    }
-                    let heard = Heard::decode(&message).expect("what we say can be read");
-                    assert!(heard.epoch >= self.highest, "epoch {} after {}", heard.epoch, self.highest);
-                    self.highest = heard.epoch;
-                    let is_vote = heard.verdict.is_some_and(|verdict| verdict.refused.is_none());
-                    assert!(!is_vote || self.written, "a vote without a record");
-                }
-                Action::Close(conn) => _ = self.open.remove(&conn),
-                Action::Reply { conn, keep, .. } => {
-                    if !keep {
-                        self.open.remove(&conn);
-                    }
-                }
-                Action::StartWorker { id, .. } => assert!(self.workers.insert(id)),
-                Action::KillWorker(id) | Action::Carry { id, .. } => assert!(self.workers.contains(&id)),
-                Action::HearOut(id) => self.tell(DaemonInput::HeardOut(id)),
-                Action::Order { id, order } => {
-                    // A verdict may come when the one that asked has ended; its number is nobody else's.
-                    let lives = self.workers.contains(&id);
-                    assert!(lives || matches!(order, Order::Verdict(_)), "{order:?} to a worker that has ended");
-                }
+                Action::Tell { conn, message } => self.told(conn, &message),
+                Action::Close(conn) | Action::Reply { conn, keep: false, .. } => _ = self.open.remove(&conn),
+                Action::HearOut(id) => doubted.push(id),
                 Action::Record { id, .. } => self.records.push(id),
-                Action::RecordPause { .. } => {}
-                Action::OpenTrunk(id, _) => self.trunks.push(id),
-                Action::SayOnTrunk { id, message } => {
-                    assert!(self.trunks.contains(&id));
-                    Sessions::decode(&message).expect("what we say can be read");
-                }
-                Action::CloseTrunk(id) => self.trunks.retain(|open| *open != id),
-                Action::Check(id, _) => self.checks.push(id),
-                Action::EndCheck(_) | Action::Fence { .. } | Action::EndFence { .. } => {}
+                Action::Check(id, probe) => self.checks.push((id, (probe.role != Role::Primary).into())),
                 Action::LoadConfig => self.is_loading = true,
                 Action::Event(_, event) => assert!(!event.to_string().is_empty()),
                 Action::Exit => self.exited = true,
-                // It is not told more in fact.
-                Action::Leave => {}
-                Action::Welcome { .. }
-                | Action::Serve { .. }
-                | Action::FindRecord(_)
-                | Action::RecordNames(_)
-                | Action::Adopt => {}
+                Action::Original(..) | Action::Serve { .. } => panic!("{action:?} with the lease"),
+                _ => {}
             }
         }
+        doubted.into_iter().for_each(|id| self.tell(DaemonInput::HeardOut(id)));
         let deadline = self.daemon.next_deadline();
         assert!(deadline.is_none_or(|deadline| deadline > self.now), "{deadline:?}");
+    }
+
+    fn told(&mut self, conn: ConnId, message: &List) {
+        assert!(self.open.contains(&conn), "{conn:?} is not connected");
+        if !self.shared.contains(&conn) {
+            return self.answered(message);
+        }
+        for (_, item) in Bundle::decode(message).expect("what we say can be read").items {
+            let Item::Say(said) = item else { continue };
+            let said = List::decode(&said).expect("a list");
+            if Welcome::decode(&said).is_err() {
+                self.answered(&said);
+            }
+        }
+    }
+
+    fn answered(&mut self, message: &List) {
+        let heard = Heard::decode(message).expect("what we say can be read");
+        assert!(heard.epoch >= self.highest, "epoch {} after {}", heard.epoch, self.highest);
+        self.highest = heard.epoch;
+        let is_vote = heard.verdict.is_some_and(|verdict| verdict.refused.is_none());
+        assert!(!is_vote || self.written, "a vote without a record");
     }
 
     fn leave(&mut self) {
@@ -335,13 +282,27 @@ impl Daemons {
             if self.exited {
                 return;
             }
-            if let Some(id) = self.workers.pop_first() {
-                self.tell(DaemonInput::WorkerExited(id, WorkerExit::Farewell(Farewell::AsOrdered)));
+            if let Some(heard) = self.guardians.hear_any(self.now) {
+                self.tell(heard);
             } else {
                 self.now = self.daemon.next_deadline().expect("something to wait for").max(self.now);
                 self.tell(DaemonInput::Timer);
             }
         }
         panic!("it does not end: {:?}", self.daemon);
+    }
+}
+
+fn hello(input: &mut Input<'_>) -> Hello {
+    Hello {
+        protocols: if input.byte().is_multiple_of(8) { (input.byte(), input.byte()) } else { (1, 1) },
+        version: "1".to_string(),
+        node: node(input),
+        resource: if input.byte().is_multiple_of(8) { input.text() } else { RESOURCE.to_string() },
+        role: role(input),
+        priority: input.int32(),
+        voters: voters(input),
+        asks_holder: input.flag(),
+        life: None,
     }
 }

@@ -8,8 +8,8 @@ struct Nodes {
     now: Instant,
     hooks: BTreeSet<u64>,
     killed: BTreeSet<u64>,
-    connecting: BTreeSet<LinkId>,
-    up: BTreeMap<LinkId, u64>,
+    connecting: BTreeSet<SessionId>,
+    up: BTreeMap<SessionId, u64>,
     last_link: u64,
     round: u64,
     farewell: Option<Farewell>,
@@ -28,7 +28,6 @@ pub(crate) fn worker(data: &[u8]) {
         force: how & 2 == 2,
         keep_until: (is_primary && how & 4 == 4).then(|| START + span(&mut input)),
         promised: None,
-        has_met: false,
         seed: number(&mut input),
         pause: Pause::default(),
         must_stop: false,
@@ -37,7 +36,6 @@ pub(crate) fn worker(data: &[u8]) {
         unasked: (how & 8 == 8).then(|| hastmon_core::lease::Unasked::Off("b".to_string())),
         counts: hastmon_core::lease::counts::Counts::default(),
         highest: 0,
-        ..LeasePart::default()
     };
     let assignment = Assignment {
         node: "a".to_string(),
@@ -49,7 +47,7 @@ pub(crate) fn worker(data: &[u8]) {
         in_haste: true,
         is_again: false,
         is_one_of_many: true,
-        names: Names::default(),
+        adopted: None,
     };
     let (worker, actions) = Worker::new(START, assignment);
     let mut world = Nodes {
@@ -98,15 +96,15 @@ impl Nodes {
                     0 | 1 => Order::Stand { highest: number(input), released: input.flag(), given_back: None },
                     2 => Order::ServedBy(input.flag().then(|| node(input))),
                     3 => Order::PrimaryRuns,
-                    4 => Order::Complain { at: self.now, released: input.flag() },
+                    4 => Order::Complain { released: input.flag() },
                     5 => Order::HandOver(input.flag().then(|| node(input))),
                     6 => Order::Force,
                     7 if input.flag() => Order::StandDown,
                     7 => Order::Polled,
                     8 if input.flag() => Order::Fenced { node: node(input), epoch: number(input) },
                     8 => Order::Complaint,
-                    9 => Order::Wake { lease: carried(self.now, input), status: input.flag().then_some(Exit::Code(1)) },
-                    _ => Order::Rest { lease: carried(self.now, input) },
+                    9 => Order::Bridge,
+                    _ => Order::OneOfMany(input.flag()),
                 };
                 self.tell(WorkerInput::Order(order));
             }
@@ -117,6 +115,9 @@ impl Nodes {
             _ => match input.byte() {
                 0x55 => self.end(input.flag()),
                 0x56 => self.tell(WorkerInput::DaemonGone),
+                0x58 => self.tell(WorkerInput::Dismissed),
+                0x59 => self.tell(WorkerInput::Noticed),
+                0x5a => self.tell(WorkerInput::Watched(span(input))),
                 0x57 => self.tell(WorkerInput::Order(Order::Leave { reason: "told to leave".into(), goes_on: false })),
                 _ => {
                     let exit = Exit::Code((input.byte() % 2).into());
@@ -142,49 +143,26 @@ impl Nodes {
     }
 
     fn hear(&mut self, input: &mut Input<'_>) {
-        let all: Vec<LinkId> = self.connecting.iter().chain(self.up.keys()).copied().collect();
-        let link = input.one_of(&all).unwrap_or(LinkId(0));
+        let all: Vec<SessionId> = self.connecting.iter().chain(self.up.keys()).copied().collect();
+        let link = input.one_of(&all).unwrap_or(SessionId(0));
         let event = match input.byte() % 12 {
-            0 => LinkEvent::Up,
+            0 => SessionEvent::Up,
             1..=3 if self.connecting.contains(&link) => {
                 self.connecting.remove(&link);
                 self.up.insert(link, 0);
-                LinkEvent::Welcome(node(input))
+                SessionEvent::Welcome(node(input))
             }
-            10 => self.lost(link, LinkEvent::Failed(input.text())),
-            11 => self.lost(link, LinkEvent::Refused { message: input.text(), priority: Some(input.int32()) }),
+            10 => self.lost(link, SessionEvent::Failed(input.text())),
+            11 => self.lost(link, SessionEvent::Refused { message: input.text(), priority: Some(input.int32()) }),
             _ => {
                 let asked = self.up.get(&link).copied().unwrap_or_default();
-                let bound = input.flag().then(|| node(input));
-                LinkEvent::Heard(Box::new(Heard {
-                    seq: if input.byte().is_multiple_of(16) { number(input) } else { asked },
-                    role: role(input),
-                    priority: input.int32(),
-                    state: state(input),
-                    verdict: input.flag().then(|| verdict(input, self.round)),
-                    bound,
-                    bound_for: span(input),
-                    epoch: number(input),
-                    voters: voters(input).digest(),
-                    in_force: voters(input).digest(),
-                    no_fetch: input.byte().is_multiple_of(16).then(|| input.text()),
-                    bound_kept: false,
-                    bound_holds: false,
-                    waits_for_turn: input.flag(),
-                    is_forced: input.flag(),
-                    pause: None,
-                    session: input.flag().then(|| number(input)),
-                    misses: input.flag().then(|| {
-                        Vec::from([Missed { node: node(input), epoch: number(input), is_fenced: input.flag() }])
-                    }),
-                    unfit: Default::default(),
-                }))
+                SessionEvent::Heard(Box::new(heard(input, asked, self.round)))
             }
         };
         self.tell(WorkerInput::Link(link, event));
     }
 
-    fn lost(&mut self, link: LinkId, event: LinkEvent) -> LinkEvent {
+    fn lost(&mut self, link: SessionId, event: SessionEvent) -> SessionEvent {
         self.connecting.remove(&link);
         self.up.remove(&link);
         event
@@ -204,7 +182,11 @@ impl Nodes {
             match action {
                 WorkerAction::RunHook(call) => {
                     if call.hook == Hook::Start {
-                        assert!(self.role == Role::Primary && self.worker.epoch().is_some(), "start without the lease");
+                        assert!(
+                            self.role == Role::Primary
+                                && self.worker.guardian.permit().is_some_and(|permit| permit.epoch.is_some()),
+                            "start without the lease"
+                        );
                     }
                     assert!(self.hooks.insert(call.id));
                 }
@@ -232,19 +214,15 @@ impl Nodes {
                         Ok(std::mem::discriminant(&said))
                     );
                 }
-                WorkerAction::Tell(ToDaemon::Ask(ask)) => self.round = ask.round,
-                WorkerAction::Tell(ToDaemon::Won(_)) => assert_eq!(self.role, Role::Secondary),
-                WorkerAction::Tell(ToDaemon::Report(report)) => {
+                WorkerAction::Tell(Finding::Ask(ask)) => self.round = ask.round,
+                WorkerAction::Tell(Finding::Won(_)) => assert_eq!(self.role, Role::Secondary),
+                WorkerAction::Tell(Finding::Report(report)) => {
                     assert!(report.lease.is_none_or(|lease| lease.votes <= lease.voters));
                 }
-                WorkerAction::Tell(said) => assert!(!matches!(said, ToDaemon::PrimaryGone(_)), "with the lease"),
+                WorkerAction::Tell(said) => assert!(!matches!(said, Finding::PrimaryGone(_)), "with the lease"),
                 WorkerAction::Event(event) => assert!(!event.to_string().is_empty()),
                 WorkerAction::Exit(farewell) => self.farewell = Some(farewell),
-                WorkerAction::FenceMyself
-                | WorkerAction::Watch { .. }
-                | WorkerAction::Await(_)
-                | WorkerAction::Bequeath(_)
-                | WorkerAction::Reboot => {}
+                WorkerAction::FenceMyself | WorkerAction::Watch { .. } | WorkerAction::Reboot => {}
                 other => panic!("{other:?} with the lease"),
             }
         }
@@ -254,6 +232,7 @@ impl Nodes {
 
     fn leave(&mut self) {
         self.end(true);
+        self.tell(WorkerInput::Dismissed);
         for _ in 0..MAX_LAST_STEPS {
             for id in std::mem::take(&mut self.killed) {
                 self.end_hook(id, Exit::Signal(9));

@@ -1,6 +1,7 @@
 //! The shared key of a resource: an algorithm and a secret. Never shows the secret.
 
 use alloc::string::String;
+use alloc::sync::Arc;
 use core::fmt;
 
 use serde::{Deserialize, Serialize};
@@ -53,15 +54,15 @@ pub enum Theirs {
     Unknown,
 }
 
-/// A secret: wiped when dropped, compared in constant time, never printed. Serde carries it, to hand it to a worker.
+/// A secret: wiped when dropped, compared in constant time, never printed. Its clones share one copy.
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(transparent)]
-pub struct Secret(Zeroizing<String>);
+pub struct Secret(Arc<Zeroizing<String>>);
 
 impl Secret {
     /// Takes the text of a secret. The caller keeps no copy.
-    pub const fn new(text: Zeroizing<String>) -> Self {
-        Self(text)
+    pub fn new(text: Zeroizing<String>) -> Self {
+        Self(Arc::new(text))
     }
 
     /// The secret itself, to compute a signature and for nothing else.

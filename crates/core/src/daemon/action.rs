@@ -7,18 +7,18 @@ use alloc::vec::Vec;
 
 use serde::{Deserialize, Serialize};
 
-use super::ids::{ConnId, TrunkId, WorkerId};
+use super::ids::{ConnId, LinkId, WorkerId};
 use crate::config::{Address, Key, Program};
 use crate::event::Event;
+use crate::guardian::charge::Charge;
+use crate::guardian::words::Brief;
 use crate::lease::record::Record;
+use crate::originals::action::OriginalAction;
 use crate::pause::PauseRecord;
-use crate::rest::Carried;
+use crate::tenure::session::SessionId;
 use crate::time::{Duration, Instant};
 use crate::types::Role;
 use crate::wire::nv::List;
-use crate::worker::assignment::Assignment;
-use crate::worker::ids::LinkId;
-use crate::worker::order::Order;
 
 /// What the daemon's process shall do.
 #[derive(Debug)]
@@ -85,56 +85,44 @@ pub enum Action {
         /// Which node.
         node: String,
     },
-    /// Start a worker process.
+    /// Start the process of a guardian.
     StartWorker {
         /// Its name from now on.
         id: WorkerId,
         /// What it shall do.
-        assignment: Box<Assignment>,
+        charge: Box<Charge>,
     },
-    /// Tell a worker.
-    Order {
-        /// Whom.
-        id: WorkerId,
-        /// What.
-        order: Order,
-    },
-    /// A worker that rests need not wake to know that its lease has been renewed: it shall know when it does, and wake by itself at this moment, unless
-    /// that is moved on again.
-    Carry {
-        /// Whose.
-        id: WorkerId,
-        /// Until when.
-        lease: Carried,
-        /// When it wakes.
-        wake_at: Instant,
-    },
-    /// Open a trunk to the main daemon of another node, which has this name from now on.
-    OpenTrunk(TrunkId, TrunkCall),
-    /// Say something over a trunk that is up.
-    SayOnTrunk {
-        /// Which.
-        id: TrunkId,
-        /// What.
-        message: List,
-    },
-    /// Close a trunk.
-    CloseTrunk(TrunkId),
-    /// Call the script of a resource for its `status`, in the place of a worker that rests; tell of its end with [`Input::Checked`](super::Input::Checked).
+    /// Go on with the guardian that was found waiting for this resource; answered like [`StartWorker`](Self::StartWorker).
+    AdoptWorker(WorkerId, String),
+    /// Tell a guardian. It must be on its way before any later action has an effect: a permit may have become shorter.
+    Brief(WorkerId, Brief),
+    /// The permit of a guardian lasts until then at least; this takes the place of the last one. It need not wake for that.
+    Deadline(WorkerId, Instant),
+    /// Call the daemon of another node; answered with [`Input::LinkUp`](super::Input::LinkUp) or [`Input::LinkLost`](super::Input::LinkLost).
+    OpenLink(LinkId, Box<LinkCall>),
+    /// Say something over a link that is up.
+    SayOnLink(LinkId, List),
+    /// Close a link. What was said over it leaves first, also when the daemon exits.
+    CloseLink(LinkId),
+    /// Speak with a node of hastmon 0.3, for the resource of this guardian. Its connections end with it.
+    Original(WorkerId, OriginalAction),
+    /// Calls of `status` for this resource have taken so long and said nothing new: they are counted, and no events.
+    Statuses(String, Vec<Duration>),
+    /// Call the script of a resource for its `status`, in the place of its guardian; tell of its end with [`Input::Checked`](super::Input::Checked).
     /// The number names the call, and grows.
     Check(u64, Arc<Probe>),
     /// End such a call at once.
     EndCheck(u64),
-    /// Pass on all that a worker has said so far, and then [`Input::HeardOut`](super::Input::HeardOut).
+    /// Pass on all that a guardian has said so far, and then [`Input::HeardOut`](super::Input::HeardOut).
     HearOut(WorkerId),
-    /// End a worker process that does not end by itself.
+    /// End a guardian process that does not end by itself.
     KillWorker(WorkerId),
-    /// Pass the two connections of a primary to the worker that serves it.
+    /// Serve an original that is primary over its two connections, and tell with `OriginalInput::PrimaryConnected`, or else `PrimaryLost`.
     Serve {
-        /// The worker.
+        /// The guardian.
         worker: WorkerId,
         /// Its name for them.
-        link: LinkId,
+        link: SessionId,
         /// Who has connected.
         from: Address,
         /// The connection on which the primary asks.
@@ -155,11 +143,19 @@ pub enum Action {
     Exit,
     /// End as well, and leave running what runs: the next daemon goes on with it.
     Leave,
+    /// For tests that play the tenure themselves: it would begin with this,
+    #[cfg(test)]
+    #[expect(missing_docs, reason = "as in the others")]
+    Assigned { id: WorkerId, assignment: Box<crate::tenure::assignment::Assignment> },
+    /// and be told this.
+    #[cfg(test)]
+    #[expect(missing_docs, reason = "as in the others")]
+    Order { id: WorkerId, order: crate::tenure::order::Order },
 }
 
-/// How a trunk is opened.
+/// How a link is opened.
 #[derive(Clone, Debug)]
-pub struct TrunkCall {
+pub struct LinkCall {
     /// Where to.
     pub address: Address,
     /// Who must not answer there.
@@ -169,10 +165,12 @@ pub struct TrunkCall {
     /// How long all of the handshake may take.
     pub timeout: Duration,
     /// The first message.
-    pub greeting: List,
+    pub hello: List,
+    /// Where the others expect this node, by its own file.
+    pub called: Vec<Address>,
 }
 
-/// How `status` is called for a worker, each time for as long as it rests.
+/// How `status` is called for a resource, each time for as long as it is calm.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Probe {
     /// Which resource.
@@ -185,4 +183,15 @@ pub struct Probe {
     pub role: Role,
     /// The epoch of the lease that is held here.
     pub epoch: Option<u64>,
+}
+
+/// Why there is no link.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Loss {
+    /// The node has refused the first message, in these words.
+    Refused(String),
+    /// It is there, and has hung up or has another key. That may concern the resource of the first message alone.
+    Unwelcome(String),
+    /// It is not reached, or the connection has broken.
+    Failed(String),
 }

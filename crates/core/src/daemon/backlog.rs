@@ -1,19 +1,19 @@
-//! The calls of `status` that are under way for workers that rest. They are started in their order, one for each worker at most, so on a machine that
+//! The calls of `status` that are under way for calm resources. They are started in their order, one for each guardian at most, so on a machine that
 //! cannot keep up each is called less often by itself. Decides whether a call that is late waits for the machine, or may hang: to wake a thousand
-//! workers because the machine is busy would cost their leases.
+//! guardians because the machine is busy would cost their leases.
 
 use alloc::collections::BTreeMap;
 
 use super::ids::WorkerId;
 use crate::time::{Duration, Instant};
 
-/// Any machine starts so many within a heartbeat, and bears that their workers wake.
+/// Any machine starts so many within a heartbeat, and bears that their guardians wake.
 const FEW: usize = 32;
 /// When no call has ended for so long, all of them hang.
 const STALL: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Default)]
-pub(super) struct Backlog {
+pub(crate) struct Backlog {
     /// By their numbers, which grow.
     calls: BTreeMap<u64, WorkerId>,
     last: u64,
@@ -24,24 +24,20 @@ pub(super) struct Backlog {
 
 impl Backlog {
     /// One more call; its number.
-    pub(super) fn add(&mut self, worker: WorkerId) -> u64 {
+    pub(crate) fn add(&mut self, worker: WorkerId) -> u64 {
         self.last += 1;
         self.calls.insert(self.last, worker);
         self.last
     }
 
     /// A call has ended; for whom it was.
-    pub(super) fn end(&mut self, now: Instant, call: u64) -> Option<WorkerId> {
+    pub(crate) fn end(&mut self, now: Instant, call: u64) -> Option<WorkerId> {
         (self.reached, self.ended_at) = (self.reached.max(call), now);
         self.calls.remove(&call)
     }
 
-    pub(super) fn forget(&mut self, call: u64) {
-        self.calls.remove(&call);
-    }
-
     /// Whether a call waits behind many others, which get on.
-    pub(super) fn holds_up(&self, now: Instant, call: u64) -> bool {
+    pub(crate) fn holds_up(&self, now: Instant, call: u64) -> bool {
         self.calls.len() > FEW && call > self.reached && now.since(self.ended_at) < STALL
     }
 }
@@ -59,7 +55,7 @@ mod tests {
         assert!(backlog.holds_up(START + s(9), 100));
         assert!(!backlog.holds_up(START, 1), "a later one has ended");
         assert!(!backlog.holds_up(START + s(10), 100), "none gets on");
-        (3..80).for_each(|call| backlog.forget(call));
+        (3..80).for_each(|call| _ = backlog.end(START, call));
         assert!(!backlog.holds_up(START, 100), "few are left");
     }
 }

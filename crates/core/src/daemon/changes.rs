@@ -9,6 +9,8 @@ use crate::config::{Config, Resource};
 use crate::daemon::renames::Leavers;
 use crate::daemon::resources::Resources;
 use crate::event::Event;
+use crate::guardian::words::Waiting;
+use crate::lease::Voters;
 use crate::pause::PauseRecord;
 use crate::started::Started;
 use crate::succession::Earlier;
@@ -69,7 +71,7 @@ impl Daemon {
         let mut changes = Changes::default();
         self.digest = config.digest();
         let wanted = core::mem::take(&mut config.resources);
-        self.common.resources = wanted.len();
+        (self.common.resources, self.common.has_hardware_watchdog) = (wanted.len(), config.hardware_watchdog.is_some());
         // Votes that it has given lie there: another directory is taken up by a daemon that starts, after they were moved.
         if config.statedir != self.config.statedir {
             let asked = core::mem::replace(&mut config.statedir, self.config.statedir.clone());
@@ -126,7 +128,7 @@ impl Daemon {
         }
         self.resources = Resources::new(list);
         self.mind_renames(pass, &[]);
-        self.close_outdated_trunks(pass);
+        self.common.links.set_times(|id| self.resources.of_worker(id).map(Supervisor::link_times));
         // A name that is needed again later is looked up like a new one.
         let needed = self.names_to_resolve();
         self.common.names.keep(&needed);
@@ -136,10 +138,30 @@ impl Daemon {
         changes
     }
 
-    /// What was paused and runs on, or was left by a killed worker, and has left the configuration while there was no daemon, is ended.
+    /// What waits, and has left the configuration while there was no daemon, is taken up, and then leaves as by a reload: its votes are given back. Its
+    /// nodes are called as those of another resource are. Where none has the same ones, it is ended like anything that was left.
+    pub(super) fn adopt_removed(&mut self, pass: &mut Pass<'_>, config: &Config) {
+        let mut cx = Context { now: pass.now, common: &mut self.common, out: pass.out };
+        let mut list = Vec::new();
+        let names: BTreeSet<&String> = config.resources.iter().map(|settings| &settings.name).collect();
+        for (name, earlier) in self.earlier.iter_mut().filter(|(name, _)| !names.contains(name)) {
+            let Some(Waiting { heritage, runs, .. }) = &earlier.waiting else { continue };
+            let voters = Voters::new(heritage.voters.iter().cloned());
+            let Some(like) = config.resources.iter().find(|other| Voters::of(other) == voters) else { continue };
+            let lease = heritage.terms.map_or(like.lease, |terms| terms.lease);
+            let settings = Resource { name: name.clone(), lease, pidfile: None, ..runs.in_place_of(like) };
+            let mut supervisor = Supervisor::new(cx.now, settings, &config.node, false);
+            supervisor.vote_after(&mut cx, None);
+            supervisor.take_up(&mut cx, core::mem::take(earlier));
+            list.push(supervisor);
+        }
+        self.resources = Resources::new(list);
+    }
+
+    /// What was paused and runs on, or was left by a killed guardian, and has left the configuration while there was no daemon, is ended.
     pub(super) fn end_forgotten(&mut self, pass: &mut Pass<'_>) {
         // What a daemon has looked after until a moment ago may be made of the same, under its new name.
-        let runs_on = self.resources.iter().any(Supervisor::has_run_on);
+        let runs_on = self.resources.iter().any(|other| other.has_run_on() && !other.is_leaving());
         let mut forgotten = Vec::new();
         for (resource, Earlier { pause, left, .. }) in core::mem::take(&mut self.earlier) {
             let is_spared = runs_on && left.as_ref().is_some_and(|left| !left.is_in_hand);

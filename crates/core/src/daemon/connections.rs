@@ -1,63 +1,134 @@
-//! Connections that other nodes have made to this daemon: what is known of each, and when that is good no more. What comes over them is heard in
-//! `nodes.rs`.
+//! The links that other nodes have opened to this daemon, and the sessions in them. To a resource each session is a connection of its own; what it
+//! answers is packed here into one message for each link. What comes over them is heard in `nodes.rs`.
 
+use alloc::collections::{BTreeMap, VecDeque};
 use alloc::string::String;
+use alloc::vec::Vec;
 use core::net::IpAddr;
 
-use super::{Action, ConnId, Daemon, Pass};
-use crate::config::Key;
+use super::action::Action;
+use super::ids::ConnId;
+use crate::config::{Key, Theirs};
+use crate::wire::bundle::{self, Bundle, Item};
 
-/// A connection of protocol 1.
+/// Sessions in links are numbered from here: no process accepts that many connections.
+const FIRST_IN_LINK: u64 = 1 << 63;
+
+#[derive(Debug, Default)]
+pub(super) struct Connections {
+    pub(super) sessions: BTreeMap<ConnId, Session>,
+    pub(super) links: BTreeMap<ConnId, Link>,
+    count: u64,
+}
+
+/// A conversation of protocol 1.
 #[derive(Debug)]
 pub(super) struct Session {
     pub(super) resource: String,
-    /// The trunk that has been found to speak for its worker.
-    pub(super) spoken_for_over: Option<ConnId>,
+    /// Where that was in the list of the resources.
+    pub(super) at: usize,
+    /// Its link, and its number there. `None`: it has a connection for itself.
+    pub(super) place: Option<(ConnId, u64)>,
 }
 
-/// The main daemon of another node, as far as it speaks for workers there.
 #[derive(Debug)]
-pub(super) struct Trunk {
-    pub(super) node: String,
-    /// Where it calls from: it speaks for workers of that node.
+pub(super) struct Link {
     pub(super) from: IpAddr,
-    /// What it has proved to have: it speaks for resources with this key alone.
+    /// What its handshake has asked for, and found: it carries resources with this key alone.
     pub(super) key: Option<Key>,
-    /// It has spoken, so it has the key.
-    pub(super) is_proven: bool,
-    /// By the secret before, which is good only as long as another node may have no other.
-    pub(super) by_former: bool,
+    pub(super) theirs: Theirs,
+    pub(super) sessions: BTreeMap<u64, ConnId>,
+    is_welcome: bool,
+    /// The round that is to be answered, and the sessions of it whose answers have changed.
+    pub(super) answer: Option<(u64, Vec<u64>)>,
+    pub(super) items: VecDeque<(u64, Item)>,
 }
 
-impl Daemon {
-    /// Connections that were closed from here. The loss of a host closes one of each resource, so none may cost a look at all others.
-    pub(super) fn forget_closed(&mut self, out: &[Action]) {
-        for action in out {
-            if let Action::Close(conn) = action {
-                self.sessions.remove(conn);
-            }
+impl Link {
+    pub(super) const fn new(from: IpAddr, key: Option<Key>) -> Self {
+        Self {
+            from,
+            key,
+            theirs: Theirs::Same,
+            sessions: BTreeMap::new(),
+            is_welcome: false,
+            answer: None,
+            items: VecDeque::new(),
         }
     }
 
-    /// Who may speak for whom is to be looked at again.
-    pub(super) fn distrust_trunks(&mut self) {
-        self.sessions.values_mut().for_each(|session| session.spoken_for_over = None);
+    /// Whether its caller has proved to have this key. The secret before is good only as long as another node may have no other.
+    pub(super) fn has(&self, key: Option<&Key>) -> bool {
+        Key::is_same(key, self.key.as_ref()) && (self.theirs == Theirs::Same || key == self.key.as_ref())
+    }
+}
+
+impl Connections {
+    /// A name for a session in a link.
+    pub(super) const fn new_id(&mut self) -> ConnId {
+        self.count += 1;
+        ConnId(FIRST_IN_LINK + self.count)
     }
 
-    /// Trunks whose keys or addresses are in no settings any more, of this node and of others.
-    pub(super) fn close_outdated_trunks(&mut self, pass: &mut Pass<'_>) {
-        self.keeper.trunks.on_reload(&self.resources, pass.out);
-        self.distrust_trunks();
-        let is_good = |key: &Option<Key>, trunk: &Trunk| {
-            let is_same = Key::is_same(key.as_ref(), trunk.key.as_ref());
-            is_same && (!trunk.by_former || key.as_ref().is_some_and(|key| key.former.is_some()))
-        };
-        self.trunks.retain(|conn, trunk| {
-            let is_known = self.resources.iter().any(|supervisor| is_good(&supervisor.settings().key, trunk));
-            if !is_known {
-                pass.close(*conn);
+    pub(super) fn add(&mut self, conn: ConnId, session: Session) {
+        if let Some((link, number)) = session.place {
+            self.links.entry(link).and_modify(|link| _ = link.sessions.insert(number, conn));
+        }
+        self.sessions.insert(conn, session);
+    }
+
+    pub(super) fn remove(&mut self, conn: ConnId) -> Option<Session> {
+        let session = self.sessions.remove(&conn)?;
+        if let Some((link, number)) = session.place {
+            self.links.entry(link).and_modify(|link| _ = link.sessions.remove(&number));
+        }
+        Some(session)
+    }
+
+    pub(super) fn in_link(&self, link: ConnId, number: u64) -> Option<ConnId> {
+        self.links.get(&link)?.sessions.get(&number).copied()
+    }
+
+    /// The sessions that a connection carries.
+    pub(super) fn carried_by(&self, conn: ConnId) -> Vec<ConnId> {
+        self.links.get(&conn).map_or_else(|| Vec::from([conn]), |link| link.sessions.values().copied().collect())
+    }
+
+    /// At the end of a turn: what is meant for sessions goes to their links. A link ends with its last session.
+    pub(super) fn pack(&mut self, out: &mut Vec<Action>) {
+        out.retain_mut(|action| self.keeps(action));
+        self.links.retain(|conn, link| {
+            while link.answer.is_some() || !link.items.is_empty() {
+                let (round, again) = link.answer.take().unwrap_or_default();
+                out.push(Action::Tell { conn: *conn, message: Bundle::fill(round, again, &mut link.items).encode() });
             }
-            is_known
+            out.extend(link.sessions.is_empty().then_some(Action::Close(*conn)));
+            !link.sessions.is_empty()
         });
+    }
+
+    /// Whether an action stays one of its own.
+    fn keeps(&mut self, action: &mut Action) -> bool {
+        let (conn, place) = match action {
+            Action::Close(conn) => (*conn, self.remove(*conn).and_then(|session| session.place)),
+            Action::Welcome { conn, .. } | Action::Tell { conn, .. } => {
+                (*conn, self.sessions.get(conn).and_then(|session| session.place))
+            }
+            _ => return true,
+        };
+        let Some(((id, number), link)) = place.and_then(|place| Some((place, self.links.get_mut(&place.0)?))) else {
+            return conn.0 < FIRST_IN_LINK;
+        };
+        let item = match action {
+            Action::Welcome { conn, answer, .. } if !link.is_welcome => {
+                (*conn, *answer, link.is_welcome) =
+                    (id, bundle::with_first_session(core::mem::take(answer), number), true);
+                return true;
+            }
+            Action::Welcome { answer: message, .. } | Action::Tell { message, .. } => Item::Say(message.encode()),
+            _ => Item::Close,
+        };
+        link.items.push_back((number, item));
+        false
     }
 }

@@ -12,16 +12,16 @@ use crate::names::Names;
 use crate::rate_limit::{BURST, INTERVAL};
 use crate::succession::Found;
 use crate::supervisor::MAX_HALF_OPEN;
+use crate::testing::net::{A, Net, file};
 use crate::testing::{B, C, DaemonBench, RESOURCE, WATCHDOG, config, ms, s};
 use crate::types::{ErrorCode, Role, State};
+use crate::wire::bundle;
 use crate::wire::inquiry::Inquiry;
 use crate::wire::nv::List;
 use crate::wire::reply::StatusReply;
 use crate::wire::request::Request;
 use crate::wire::session::{Answer, Refusal};
 use crate::wire::tag::{self, Seen, Shown};
-use crate::wire::trunk::{Greeting, Sessions};
-use crate::worker::Order;
 
 fn bench(role: Role) -> DaemonBench {
     let mut bench = DaemonBench::new("");
@@ -55,15 +55,15 @@ fn of_too_many_unfinished_handshakes_the_newest_loses_and_other_remotes_are_not_
 
 #[test]
 fn whoever_polls_all_the_time_does_not_keep_the_worker_busy() {
-    let mut bench = bench(Role::Primary);
-    (0..1000).for_each(|_| _ = bench.poll(WATCHDOG, RESOURCE));
-    assert_eq!(bench.orders(), [Order::Polled]);
-    bench.take();
-    for _ in 0..3 {
-        bench.wait(s(1));
-        bench.poll(WATCHDOG, RESOURCE);
+    let mut net = Net::among_originals(&file(&[RESOURCE]));
+    net.wait(ms(100));
+    net.forget();
+    for _ in 0..1000 {
+        net.ask(A, DaemonBench::caller(B), &Request::Status { resources: Vec::from([RESOURCE.to_string()]) });
+        net.wait(ms(1));
     }
-    assert_eq!(bench.orders().len(), 3, "but hears of one in each heartbeat");
+    assert_eq!(net.count(A, |action| matches!(action, Action::Reply { .. })), 1000);
+    assert!(net.count(A, |action| matches!(action, Action::Brief(..))) <= 4);
 }
 
 #[test]
@@ -128,21 +128,15 @@ fn a_name_without_an_address_is_told_once_with_its_resource_and_again_when_it_ha
     assert!(!resolved(Ok("192.0.2.8")).0, "it has moved");
 }
 
-/// What its workers are told that a name stands for, and what is to be recorded, since the last time.
-fn told_of_names(bench: &mut DaemonBench, name: &str) -> (Vec<Option<Vec<IpAddr>>>, Vec<Names>) {
-    let (mut handed, mut recorded) = (Vec::new(), Vec::new());
-    for action in bench.take() {
-        match action {
-            Action::StartWorker { assignment, .. } => handed.push(assignment.names.get(name).map(<[_]>::to_vec)),
-            Action::RecordNames(text) => recorded.push(Names::from_text(&text).unwrap()),
-            _ => {}
-        }
-    }
-    (handed, recorded)
+/// What is to be recorded of names, since the last time.
+fn recorded_names(bench: &mut DaemonBench) -> Vec<Names> {
+    let names =
+        |action| if let Action::RecordNames(text) = action { Some(Names::from_text(&text).unwrap()) } else { None };
+    bench.take().into_iter().filter_map(names).collect()
 }
 
 #[test]
-fn each_worker_begins_with_the_addresses_found_last_and_so_does_the_next_daemon() {
+fn the_next_daemon_begins_with_the_addresses_found_last() {
     const NAME: &str = "db.example";
     let ips = |text: &str| text.split(' ').map(|ip| ip.parse().unwrap()).collect::<Vec<IpAddr>>();
     let found = |text: &str| Input::Resolved(NAME.to_string(), Ok(ips(text)));
@@ -153,29 +147,26 @@ fn each_worker_begins_with_the_addresses_found_last_and_so_does_the_next_daemon(
     };
     let mut bench = DaemonBench::new("remote db.example");
     bench.set_role(Role::Secondary);
-    assert_eq!(told_of_names(&mut bench, NAME), (Vec::from([None]), Vec::new()), "nothing is known");
+    assert_eq!(recorded_names(&mut bench), [], "nothing is known");
 
     bench.give(found("192.0.2.7 192.0.2.8"));
-    assert_eq!(told_of_names(&mut bench, NAME).1, [known("192.0.2.7 192.0.2.8")]);
+    assert_eq!(recorded_names(&mut bench), [known("192.0.2.7 192.0.2.8")]);
     bench.give(found("192.0.2.8 192.0.2.7"));
     bench.give(Input::Resolved(NAME.to_string(), Err("nobody answers".to_string())));
-    assert_eq!(told_of_names(&mut bench, NAME).1, [], "it is the same");
+    assert_eq!(recorded_names(&mut bench), [], "it is the same");
     bench.give(Input::NamesRecorded(Err("the disk is full".to_string())));
     bench.give(found("192.0.2.8 192.0.2.7"));
-    assert_eq!(told_of_names(&mut bench, NAME).1, [known("192.0.2.7 192.0.2.8")], "it is tried again");
+    assert_eq!(recorded_names(&mut bench), [known("192.0.2.7 192.0.2.8")], "it is tried again");
     bench.give(found("192.0.2.9"));
-    assert_eq!(told_of_names(&mut bench, NAME).1, [known("192.0.2.9")], "it has moved");
-    bench.set_role(Role::Init);
-    bench.worker_ends();
-    bench.set_role(Role::Secondary);
-    assert_eq!(told_of_names(&mut bench, NAME).0, [Some(ips("192.0.2.9"))]);
+    assert_eq!(recorded_names(&mut bench), [known("192.0.2.9")], "it has moved");
+    assert_eq!(*bench.daemon.names(), known("192.0.2.9"));
 
     let found = Found { names: known("192.0.2.9"), ..Found::default() };
     let config = config("remote db.example role_on_start secondary");
     let (daemon, actions) = Daemon::with_found(bench.now, config, PeerProtocol::Lease, 1, found);
     (bench.daemon, bench.actions) = (daemon, actions);
     assert!(bench.daemon.knows("192.0.2.9".parse().unwrap()), "before any name service has answered");
-    assert_eq!(told_of_names(&mut bench, NAME), (Vec::from([Some(ips("192.0.2.9"))]), Vec::new()));
+    assert_eq!(recorded_names(&mut bench), []);
 }
 
 #[test]
@@ -211,8 +202,8 @@ fn hello_at(node: &str, address: &str) -> List {
 fn firsts(node: &str) -> [List; 3] {
     let hello = hello_at(node, if node == "c" { "10.0.0.3" } else { "10.0.0.2" });
     let [version, node, resource] = ["1", node, RESOURCE].map(ToString::to_string);
-    let greeting = Greeting { version: version.clone(), node: node.clone(), resource: resource.clone() }.encode();
-    [hello, greeting, Inquiry { version, node, resource }.encode()].map(|first| first.with_u8s(tag::NOISE, &[7; 48]))
+    let link = bundle::with_first_session(hello.clone(), 1);
+    [hello, link, Inquiry { version, node, resource }.encode()].map(|first| first.with_u8s(tag::NOISE, &[7; 48]))
 }
 
 fn is_welcome_from(bench: &mut DaemonBench, conn: u64, from: &str, message: List) -> bool {
@@ -286,16 +277,12 @@ fn a_node_is_asked_for_its_tag_only_where_that_would_let_it_in() {
 }
 
 #[test]
-fn a_node_that_is_accepted_by_its_key_is_told_of_once_and_its_trunk_speaks_for_its_workers_alone() {
+fn a_node_that_is_accepted_by_its_key_is_told_of_once() {
     let (mut bench, key) = keyed("one");
-    let [hello, greeting, _] = firsts("b").map(|first| tag::add(first, &key));
+    let [hello, link, _] = firsts("b").map(|first| tag::add(first, &key));
     let [_, of_c, _] = firsts("c").map(|first| tag::add(first, &key));
-    let calls = [
-        (900, ELSEWHERE, hello),
-        (901, ELSEWHERE, greeting.clone()),
-        (902, "192.0.2.67", greeting),
-        (903, "192.0.2.68", of_c),
-    ];
+    let calls =
+        [(900, ELSEWHERE, hello), (901, ELSEWHERE, link.clone()), (902, "192.0.2.67", link), (903, "192.0.2.68", of_c)];
     assert!(calls.into_iter().all(|(conn, from, first)| is_welcome_from(&mut bench, conn, from, first)));
     assert_eq!(bench.told(), [], "a tag is not the whole proof");
     (900..902).for_each(|conn| bench.give(Input::Proved(ConnId(conn), Theirs::Same)));
@@ -303,14 +290,4 @@ fn a_node_that_is_accepted_by_its_key_is_told_of_once_and_its_trunk_speaks_for_i
     bench.give(Input::Proved(known, Theirs::Same));
     let told: Vec<Event> = bench.told().into_iter().filter(|event| event.kind() == "accepted_by_key").collect();
     assert_eq!(told, [Event::AcceptedByKey { node: "b".to_string(), address: ELSEWHERE.to_string() }]);
-
-    (1..3).for_each(|seq| bench.beat(ConnId(900), seq, State::Stopped, None));
-    let session = bench.heard(ConnId(900)).iter().find_map(|heard| heard.session).unwrap();
-    let speaks_for_it = [901, 902, 903].map(|trunk| {
-        bench.take();
-        bench.give(Input::Said(ConnId(trunk), Sessions { round: 1, numbers: Vec::from([session]) }.encode()));
-        let same = Sessions { round: 1, numbers: Vec::new() }.encode();
-        bench.take().iter().any(|action| matches!(action, Action::Tell { message, .. } if *message == same))
-    });
-    assert_eq!(speaks_for_it, [true, true, false]);
 }

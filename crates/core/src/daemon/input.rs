@@ -7,16 +7,18 @@ use core::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
+use super::action::Loss;
 use super::caller::Caller;
-use super::ids::{ConnId, TrunkId, WorkerId};
+use super::ids::{ConnId, LinkId, WorkerId};
 use crate::config::{Config, Theirs};
+use crate::guardian::words::Account;
 use crate::hooks::Exit;
 use crate::lease::record::{NotFound, Record};
+use crate::originals::OriginalInput;
 use crate::supervisor::WorkerExit;
 use crate::time::Duration;
-use crate::ways::{self, Reporter};
+use crate::ways;
 use crate::wire::nv::List;
-use crate::worker::to_daemon::ToDaemon;
 
 /// What happens to the daemon.
 #[derive(Debug)]
@@ -94,8 +96,13 @@ pub enum Input {
     },
     /// What names stand for is on disk, or why not.
     NamesRecorded(Result<(), String>),
-    /// A worker tells this daemon something.
-    Worker(WorkerId, ToDaemon),
+    /// A guardian has spoken.
+    Account(WorkerId, Account),
+    /// Something comes from a node of hastmon 0.3, for the resource of this guardian.
+    Original(WorkerId, OriginalInput),
+    /// From tests that play the tenure themselves.
+    #[cfg(test)]
+    Worker(WorkerId, crate::tenure::Finding),
     /// It has said no more than that ([`Action::HearOut`](super::Action::HearOut)).
     HeardOut(WorkerId),
     /// Before the fence script is called this host has looked at its own network.
@@ -118,19 +125,19 @@ pub enum Input {
         /// What it said on standard error.
         output: Vec<String>,
     },
-    /// A worker's process runs.
+    /// A guardian's process runs.
     WorkerStarted(WorkerId, u32),
-    /// A trunk is up.
-    TrunkUp(TrunkId),
-    /// The node at the other end of a trunk has answered.
-    TrunkSaid(TrunkId, List),
-    /// A trunk could not be opened, or is gone.
-    TrunkLost(TrunkId),
+    /// A link is up, and this is the answer to its first message.
+    LinkUp(LinkId, List),
+    /// The node at the other end of a link has answered.
+    LinkSaid(LinkId, List),
+    /// A link could not be opened, or is gone.
+    LinkLost(LinkId, Loss),
     /// A way to another node that has several is lost, or back.
-    Way(Reporter, ways::Report),
-    /// Calls of `status` for workers that rest have ended.
+    Way(LinkId, ways::Report),
+    /// Calls of `status` for calm resources have ended.
     Checked(Vec<Checked>),
-    /// A worker's process has ended or could not be started.
+    /// A guardian's process has ended or could not be started.
     WorkerExited(WorkerId, WorkerExit),
     /// A name of the configuration stands for these addresses, or why it stands for none.
     Resolved(String, Result<Vec<IpAddr>, String>),

@@ -116,9 +116,13 @@ impl Daemon {
         Some((at, known.find(|known| self.stands_for(known, caller))?.clone()))
     }
 
-    /// The same for a node whose first message shows the key: the address is that which it calls from.
-    fn known_by_key(&self, name: &str, caller: IpAddr, first: &List) -> Option<(usize, Address)> {
-        tag::verify(first, self.claimed(first)?.1)?;
+    /// Whether a first message shows the key of its resource.
+    pub(super) fn has_tag(&self, first: &List) -> bool {
+        self.claimed(first).is_some_and(|(_, key)| tag::verify(first, key).is_some())
+    }
+
+    /// The place of a resource for a node that has shown its key: the address is that which it calls from.
+    fn known_by_key(&self, name: &str, caller: IpAddr) -> Option<(usize, Address)> {
         let address = match caller.to_canonical() {
             IpAddr::V4(ip) => ip.to_string(),
             IpAddr::V6(ip) => alloc::format!("[{ip}]"),
@@ -126,7 +130,7 @@ impl Daemon {
         Some((self.find(name)?.0, address.parse().ok()?))
     }
 
-    /// The same for a worker, which may be given votes. One that only its key lets in must have its node where the file here has it: a host that was
+    /// The same for a session, which may be given votes. One that only its key lets in must have its node where the file here has it: a host that was
     /// replaced has the name and the key still, and two hosts would get the votes of one node. A copy of a host has its file, too, and is told by the
     /// original being heard.
     pub(super) fn known_worker(
@@ -135,12 +139,13 @@ impl Daemon {
         hello: &Hello,
         caller: IpAddr,
         first: &List,
+        has_key: bool,
     ) -> Result<(usize, Address), String> {
         let Hello { node, resource, .. } = hello;
         if let Some(known) = self.known_caller(resource, caller) {
             return Ok(known);
         }
-        let known = self.known_by_key(resource, caller, first).zip(self.find(resource));
+        let known = self.known_by_key(resource, caller).filter(|_| has_key).zip(self.find(resource));
         let (known, (_, supervisor)) = known.ok_or_else(|| self.not_known(resource, caller))?;
         let settings = supervisor.settings();
         if let Some(original) = supervisor.peers().twin_of(now, settings, hello) {
@@ -164,7 +169,8 @@ impl Daemon {
 
     /// The resource for which the daemon of a node calls, if it may.
     pub(super) fn greeted(&self, name: &str, node: &str, caller: IpAddr, first: &List) -> Result<&Supervisor, String> {
-        let known = self.known_caller(name, caller).or_else(|| self.known_by_key(name, caller, first));
+        let known =
+            self.known_caller(name, caller).or_else(|| self.known_by_key(name, caller).filter(|_| self.has_tag(first)));
         let supervisor =
             known.and_then(|(at, _)| self.resources.get(at)).ok_or_else(|| self.not_known(name, caller))?;
         supervisor.may_greet(node).map(|()| supervisor)
@@ -182,9 +188,8 @@ impl Daemon {
     }
 
     /// A node has proved to have the key: it is told if nothing else has let it in.
-    pub(super) fn tell_if_elsewhere(&self, pass: &mut Pass<'_>, node: &str, from: IpAddr, resource: Option<&str>) {
-        let is_known = resource.map_or_else(|| self.knows(from), |name| self.known_caller(name, from).is_some());
-        if !is_known && !self.may_be_known() {
+    pub(super) fn tell_if_elsewhere(&self, pass: &mut Pass<'_>, node: &str, from: IpAddr, resource: &str) {
+        if self.known_caller(resource, from).is_none() && !self.may_be_known() {
             let (node, address) = (node.to_string(), from.to_canonical().to_string());
             pass.out.push(Action::Event(None, Event::AcceptedByKey { node, address }));
         }
@@ -216,7 +221,6 @@ impl Daemon {
                     pass.out.push(Action::Event(None, Event::NameKnown { name, addresses }));
                 }
                 self.common.names.insert(name, addresses);
-                self.distrust_trunks();
                 self.record_names(pass);
             }
             // Once: it is looked up again and again.

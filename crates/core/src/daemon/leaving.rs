@@ -17,7 +17,18 @@ const MAX_LEAVING: usize = 32;
 /// One more is, whatever becomes of those, after this time: some take minutes, which costs nothing.
 const LEAVE_STEP: Duration = Duration::from_millis(50);
 
+/// A daemon that makes way for the next one waits so long for the last renewal of its leases: they run out meanwhile.
+const LAST_RENEWAL: Duration = Duration::from_millis(100);
+
 impl Daemon {
+    /// Whether it is time to make way for the next daemon.
+    pub(super) fn has_made_way(&mut self, now: Instant) -> bool {
+        let is_over = |since: &mut Instant| {
+            now >= *since + LAST_RENEWAL || self.resources.iter().all(|supervisor| supervisor.is_bridged(*since))
+        };
+        self.makes_way_since.take_if(is_over).is_some() && !self.stopping
+    }
+
     pub(super) fn on_stop(&mut self, pass: &mut Pass<'_>) {
         pass.commanded(None, "stop hastmon", &"a signal");
         self.stopping = true;
@@ -54,7 +65,7 @@ impl Daemon {
 
     pub(super) fn leaves_at(&self) -> Option<Instant> {
         let waits = self.stopping && self.resources.iter().any(|supervisor| !supervisor.is_leaving());
-        waits.then_some(self.next_leaves)
+        waits.then_some(self.next_leaves).or(self.makes_way_since.map(|since| since + LAST_RENEWAL))
     }
 
     /// A resource that has left the configuration votes until nothing of it runs here.

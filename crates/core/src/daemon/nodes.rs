@@ -1,118 +1,25 @@
-//! Other nodes over protocol 1: their workers, and the trunks of their daemons for workers that rest.
+//! What other nodes say to this daemon by protocol 1: each message goes to the resource of its session.
 
 use alloc::string::{String, ToString};
-use alloc::vec::Vec;
-use core::net::SocketAddr;
+use core::net::IpAddr;
 
-use super::action::Action;
-use super::caller::Caller;
-use super::ids::{ConnId, TrunkId};
-use super::{Daemon, Pass, Session, Trunk};
-use crate::config::{Address, Host, Key, Theirs};
-use crate::lease::Voters;
-use crate::supervisor::{Context, Supervisor};
+use super::connections::{Link, Session};
+use super::pass::Pass;
+use super::{Caller, ConnId, Daemon};
+use crate::config::{Address, Host, Theirs};
+use crate::supervisor::Context;
 use crate::wire::VERSION;
+use crate::wire::bundle::{self, Bundle, Item};
 use crate::wire::inquiry::Inquiry;
 use crate::wire::nv::List;
-use crate::wire::peer::{Hello, Said, Welcome};
-use crate::wire::trunk::{Greeting, Sessions};
-
-/// Trunks of one node: it needs one for each key and each address that it has for this one. The oldest gives way.
-const MAX_TRUNKS_PER_NODE: usize = 64;
+use crate::wire::peer::{Hello, Said};
 
 impl Daemon {
-    /// The main daemon of another node opens a trunk.
-    fn on_greeting(&mut self, pass: &mut Pass<'_>, conn: ConnId, caller: SocketAddr, greeting: Greeting, first: &List) {
-        let Greeting { node, resource, .. } = greeting;
-        match self.greeted(&resource, &node, caller.ip(), first).map(|supervisor| supervisor.settings().key.clone()) {
-            Ok(key) => {
-                let protocol = crate::wire::peer::PROTOCOLS.1;
-                let (version, voters) = (VERSION.to_string(), Voters::default());
-                let welcome = Welcome { protocol, version, node: self.config.node.clone(), voters };
-                pass.out.push(Action::Welcome { conn, answer: welcome.encode(), key: key.clone() });
-                self.trunks.insert(conn, Trunk { node, from: caller.ip(), key, is_proven: false, by_former: false });
-            }
-            Err(why) => pass.refuse_hello(conn, &caller, &alloc::format!("trunk for {resource}: "), why),
-        }
-    }
-
-    /// The main daemon of another node repeats what workers there have said last.
-    fn on_again(&mut self, pass: &mut Pass<'_>, conn: ConnId, message: &List) {
-        let Some(Trunk { node, from, key, is_proven, by_former }) = self.trunks.remove(&conn) else { return };
-        let again = match Sessions::decode(message) {
-            Ok(again) => again,
-            Err(error) => {
-                pass.refused(&node, alloc::format!("message over a trunk: {error}"));
-                return pass.close(conn);
-            }
-        };
-        if !is_proven {
-            let of_node = self.trunks.iter().filter(|(_, trunk)| trunk.node == node && trunk.is_proven);
-            let of_node: Vec<ConnId> = of_node.map(|(conn, _)| *conn).collect();
-            for old in of_node.iter().take((of_node.len() + 1).saturating_sub(MAX_TRUNKS_PER_NODE)) {
-                self.trunks.remove(old);
-                pass.close(*old);
-            }
-        }
-        let trunk = Trunk { node, from, key, is_proven: true, by_former };
-        let said = again.numbers.into_iter();
-        let changed = said.filter(|session| !self.is_same(pass, (conn, &trunk), *session)).collect();
-        let message = Sessions { round: again.round, numbers: changed }.encode();
-        pass.out.push(Action::Tell { conn, message });
-        self.trunks.insert(conn, trunk);
-    }
-
-    /// What a worker has said last is repeated for it over a trunk; whether it would hear what it has heard then.
-    fn is_same(&mut self, pass: &mut Pass<'_>, (conn, trunk): (ConnId, &Trunk), session: u64) -> bool {
-        let said_by = self.common.named(session);
-        let Some(Session { resource, spoken_for_over }) = self.sessions.get(&said_by) else { return false };
-        let Some((at, supervisor)) = self.resources.find(resource) else { return false };
-        if *spoken_for_over != Some(conn) {
-            if !self.speaks_for(trunk, supervisor, said_by) {
-                return false;
-            }
-            self.sessions.get_mut(&said_by).into_iter().for_each(|session| session.spoken_for_over = Some(conn));
-        }
-        if self.resources.prolong(at).is_some_and(|supervisor| supervisor.goes_on(pass.now, said_by)) {
-            return true;
-        }
-        let mut is_same = false;
-        self.on(pass, at, |supervisor, cx| is_same = supervisor.on_again(cx, said_by));
-        is_same
-    }
-
-    /// Whether a trunk comes from the node of this connection, and its key is that of the resource.
-    fn speaks_for(&self, trunk: &Trunk, supervisor: &Supervisor, said_by: ConnId) -> bool {
-        let address = supervisor.peers().address(said_by);
-        // A node may have several, and call from one for its workers and from another for itself. With a key any will do.
-        let is_node = || {
-            supervisor.node_of(said_by) == Some(&trunk.node)
-                && (trunk.key.is_some() || self.known_caller(&supervisor.settings().name, trunk.from).is_some())
-        };
-        Key::is_same(supervisor.settings().key.as_ref(), trunk.key.as_ref())
-            && (address.is_some_and(|address| self.stands_for(address, trunk.from)) || is_node())
-    }
-
-    pub(super) fn on_trunk_said(&mut self, pass: &mut Pass<'_>, id: TrunkId, message: &List) {
-        match Sessions::decode(message) {
-            Ok(changed) => {
-                let mut cx = Context { now: pass.now, common: &mut self.common, out: pass.out };
-                self.keeper.on_changed(&mut self.resources, &mut cx, id, &changed);
-            }
-            Err(_) => {
-                pass.out.push(Action::CloseTrunk(id));
-                self.keeper.trunks.on_lost(pass.now, id, pass.out);
-            }
-        }
-    }
-
+    /// The first message of a connection.
     pub(super) fn on_hello(&mut self, pass: &mut Pass<'_>, conn: ConnId, caller: Caller, message: &List) {
         if let Caller::Network { peer, .. } = caller {
             if self.asks_for_tag(pass, conn, peer, message) {
                 return;
-            }
-            if let Some(greeting) = Greeting::decode(message) {
-                return self.on_greeting(pass, conn, peer, greeting, message);
             }
             if let Some(inquiry) = Inquiry::decode(message) {
                 return self.on_inquiry(pass, conn, peer, &inquiry, message);
@@ -123,86 +30,142 @@ impl Daemon {
             Err(error) => return pass.refuse_hello(conn, &caller, "", error.to_string()),
         };
         let Caller::Network { peer, .. } = caller else { return pass.close(conn) };
-        let name = hello.resource.clone();
-        let outcome = self.known_worker(pass.now, &hello, peer.ip(), message).and_then(|(at, remote)| {
-            let mut cx = Context { now: pass.now, common: &mut self.common, out: &mut *pass.out };
-            match self.resources.touch(at) {
-                Some(supervisor) => supervisor.on_hello(&mut cx, conn, remote, hello, VERSION),
-                None => Err("it is being removed".to_string()),
+        let (resource, place) = (hello.resource.clone(), bundle::first_session(message).map(|number| (conn, number)));
+        let session = if place.is_some() { self.connections.new_id() } else { conn };
+        match self.admit(pass, session, peer.ip(), hello, message, self.has_tag(message)) {
+            Ok(at) => {
+                let key = self.resources.get(at).and_then(|supervisor| supervisor.settings().key.clone());
+                self.connections.links.extend(place.map(|_| (conn, Link::new(peer.ip(), key))));
+                self.connections.add(session, Session { resource, at, place });
             }
-        });
-        match outcome {
-            Ok(()) => _ = self.sessions.insert(conn, Session { resource: name, spoken_for_over: None }),
-            Err(why) => pass.refuse_hello(conn, &caller, &alloc::format!("connection for {name}: "), why),
+            Err(why) => pass.refuse_hello(conn, &caller, &alloc::format!("connection for {resource}: "), why),
         }
     }
 
-    /// A node has the key. When all of them have the new secret, whatever still rests on the one before is closed.
+    /// Welcomes a session; the place of its resource. `has_key`: the caller has shown the key of that.
+    fn admit(
+        &mut self,
+        pass: &mut Pass<'_>,
+        session: ConnId,
+        from: IpAddr,
+        hello: Hello,
+        first: &List,
+        has_key: bool,
+    ) -> Result<usize, String> {
+        let (at, remote) = self.known_worker(pass.now, &hello, from, first, has_key)?;
+        let mut cx = Context { now: pass.now, common: &mut self.common, out: pass.out };
+        self.resources.touch(at).ok_or("it is being removed")?.on_hello(&mut cx, session, remote, hello, VERSION)?;
+        Ok(at)
+    }
+
+    /// One more session in a link, by the same rules.
+    fn on_open(&mut self, pass: &mut Pass<'_>, conn: ConnId, number: u64, first: &[u8]) -> Option<()> {
+        let first = List::decode(first).ok()?;
+        let hello = Hello::decode(&first).ok()?;
+        let key = self.find(&hello.resource)?.1.settings().key.as_ref();
+        let &Link { from, theirs, .. } = self.connections.links.get(&conn).filter(|link| link.has(key))?;
+        let (has_key, resource, session) = (key.is_some(), hello.resource.clone(), self.connections.new_id());
+        let at = self.admit(pass, session, from, hello, &first, has_key).ok()?;
+        self.connections.add(session, Session { resource, at, place: Some((conn, number)) });
+        self.note_secret(pass, session, theirs);
+        Some(())
+    }
+
+    /// The caller of a connection has the key.
     pub(super) fn on_proved(&mut self, pass: &mut Pass<'_>, conn: ConnId, theirs: Theirs) {
-        self.tell_of_source(pass, conn);
-        if let Some(trunk) = self.trunks.get_mut(&conn) {
-            trunk.by_former = theirs != Theirs::Same;
-            return;
-        }
-        let Some(name) = self.sessions.get(&conn).map(|session| session.resource.clone()) else { return };
-        let mut is_over = false;
-        self.named(pass, &name, |supervisor, cx| is_over = supervisor.on_proved(cx, conn, theirs));
-        if is_over {
-            self.close_outdated_trunks(pass);
-        }
-    }
-
-    /// Where a connection comes from that has proved to have the key, if that is news.
-    fn tell_of_source(&self, pass: &mut Pass<'_>, conn: ConnId) {
-        if let Some(trunk) = self.trunks.get(&conn) {
-            return self.tell_if_elsewhere(pass, &trunk.node, trunk.from, None);
-        }
-        let Some((_, supervisor)) = self.sessions.get(&conn).and_then(|session| self.find(&session.resource)) else {
-            return;
-        };
-        if let (Some(node), Some(Address { host: Host::Ip(from), .. })) =
-            (supervisor.node_of(conn), supervisor.peers().address(conn))
-        {
-            self.tell_if_elsewhere(pass, node, *from, Some(&supervisor.settings().name));
+        self.connections.links.entry(conn).and_modify(|link| link.theirs = theirs);
+        for session in self.connections.carried_by(conn) {
+            let Some(supervisor) = self.place_of(session).and_then(|at| self.resources.get(at)) else { continue };
+            if let (Some(node), Some(Address { host: Host::Ip(from), .. })) =
+                (supervisor.node_of(session), supervisor.peers().address(session))
+            {
+                self.tell_if_elsewhere(pass, node, *from, &supervisor.settings().name);
+            }
+            self.note_secret(pass, session, theirs);
         }
     }
 
+    fn note_secret(&mut self, pass: &mut Pass<'_>, session: ConnId, theirs: Theirs) {
+        if let Some(at) = self.place_of(session) {
+            self.on(pass, at, |supervisor, cx| supervisor.on_proved(cx, session, theirs));
+        }
+    }
+
+    /// Where the resource of a session is: as a rule where it was.
+    fn place_of(&mut self, conn: ConnId) -> Option<usize> {
+        let session = self.connections.sessions.get_mut(&conn)?;
+        if self.resources.get(session.at).is_none_or(|supervisor| supervisor.node_of(conn).is_none()) {
+            session.at = self.resources.find(&session.resource)?.0;
+        }
+        Some(session.at)
+    }
+
+    /// A later message of a connection.
     pub(super) fn on_said(&mut self, pass: &mut Pass<'_>, conn: ConnId, message: &List) {
-        if self.trunks.contains_key(&conn) {
-            return self.on_again(pass, conn, message);
+        let Some(link) = self.connections.links.get(&conn) else { return self.hear_session(pass, conn, message) };
+        let Bundle { round, mut again, items } = match Bundle::decode(message) {
+            Ok(bundle) => bundle,
+            Err(error) => {
+                pass.refused(&link.from, alloc::format!("message over a link: {error}"));
+                pass.close(conn);
+                return self.on_gone(pass, conn, None);
+            }
+        };
+        again.retain(|number| {
+            self.connections.in_link(conn, *number).is_none_or(|session| !self.is_same(pass, session))
+        });
+        self.connections.links.entry(conn).and_modify(|link| link.answer = Some((round, again)));
+        for (number, item) in items {
+            match (item, self.connections.in_link(conn, number)) {
+                (Item::Open(first), None) if self.on_open(pass, conn, number, &first).is_none() => {
+                    self.connections.links.entry(conn).and_modify(|link| link.items.push_back((number, Item::Close)));
+                }
+                (Item::Say(message), Some(session)) => {
+                    self.hear_session(pass, session, &List::decode(&message).unwrap_or_default())
+                }
+                (Item::Close, Some(session)) => self.on_gone(pass, session, None),
+                _ => {}
+            }
         }
-        let Some(name) = self.sessions.get(&conn).map(|session| session.resource.clone()) else {
+    }
+
+    /// The last beat of a session is said again; whether the answer is that of the last time.
+    fn is_same(&mut self, pass: &mut Pass<'_>, session: ConnId) -> bool {
+        let Some(at) = self.place_of(session) else { return false };
+        let mut is_same = self.resources.prolong(at).is_some_and(|supervisor| supervisor.goes_on(pass.now, session));
+        if !is_same {
+            self.on(pass, at, |supervisor, cx| is_same = supervisor.on_again(cx, session));
+        }
+        is_same
+    }
+
+    fn hear_session(&mut self, pass: &mut Pass<'_>, conn: ConnId, message: &List) {
+        let Some((at, supervisor)) = self.place_of(conn).and_then(|at| Some((at, self.resources.get(at)?))) else {
             return pass.close(conn);
         };
-        let Some((at, supervisor)) = self.find(&name) else { return pass.close(conn) };
-        let Some(node) = supervisor.node_of(conn).map(ToString::to_string) else { return pass.close(conn) };
-        match Said::decode(message, &node) {
-            Ok(said) => {
-                // A worker that rests may miss a node that has just come, and would not call it.
-                let newcomer = supervisor.worker().filter(|_| !supervisor.peers().is_proven(conn));
-                let mut cx = Context { now: pass.now, common: &mut self.common, out: pass.out };
-                newcomer.into_iter().for_each(|worker| self.keeper.wake_in_turn(&mut cx, worker));
-                self.on(pass, at, |supervisor, cx| supervisor.on_said(cx, conn, said));
-            }
+        let Some(node) = supervisor.node_of(conn) else { return pass.close(conn) };
+        match Said::decode(message, node) {
+            Ok(said) => self.on(pass, at, |supervisor, cx| supervisor.on_said(cx, conn, said)),
             Err(error) => {
-                pass.refused(&node, alloc::format!("message for {name}: {error}"));
+                pass.refused(&node, alloc::format!("message for {}: {error}", supervisor.settings().name));
                 pass.close(conn);
-                self.on_gone(pass, conn, None);
+                self.on(pass, at, |supervisor, cx| supervisor.on_peer_gone(cx, conn, None));
             }
         }
     }
 
+    /// A connection is gone, or one session of it.
     pub(super) fn on_gone(&mut self, pass: &mut Pass<'_>, conn: ConnId, why: Option<String>) {
-        if self.trunks.remove(&conn).is_some() {
-            return;
+        let mut untold = why.as_ref();
+        for session in self.connections.carried_by(conn) {
+            let Some(Session { resource: name, .. }) = self.connections.remove(session) else { continue };
+            if let (Some(why), Some(node)) =
+                (untold.take(), self.find(&name).and_then(|(_, supervisor)| supervisor.node_of(session)))
+            {
+                pass.refused(&node, alloc::format!("connection for {name}: {why}"));
+            }
+            self.named(pass, &name, |supervisor, cx| supervisor.on_peer_gone(cx, session, why.clone()));
         }
-        let Some(Session { resource: name, .. }) = self.sessions.remove(&conn) else { return };
-        if let (Some(why), Some(node)) = (
-            why.clone(),
-            self.find(&name).and_then(|(_, supervisor)| supervisor.node_of(conn)).map(ToString::to_string),
-        ) {
-            pass.refused(&node, alloc::format!("connection for {name}: {why}"));
-        }
-        self.named(pass, &name, |supervisor, cx| supervisor.on_peer_gone(cx, conn, why));
+        self.connections.links.remove(&conn);
     }
 }

@@ -5,10 +5,11 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
 use super::caller::Proof;
-use super::{Caller, ConnId, Daemon, Pass, STOPPING, has_reporter};
+use super::{Caller, ConnId, Daemon, Pass, STOPPING};
 use crate::config::{Address, Resource};
 use crate::event::RoleReason;
 use crate::supervisor::Supervisor;
+use crate::tenure::report::RemoteReport;
 use crate::time::Instant;
 use crate::types::{ErrorCode, Role};
 use crate::wire::detail::LostWay;
@@ -17,7 +18,6 @@ use crate::wire::reply::{
     Entry, RemoteStatus, Reply, ResourceStatus, RoleReply, StatusReply, SwitchoverReply, WorkerStatus,
 };
 use crate::wire::request::ALL_RESOURCES;
-use crate::worker::report::RemoteReport;
 
 /// Resources that one request on the network may be about. The status of one takes more than 300 bytes, so no more would fit into a
 /// message; and nobody shall keep the daemon busy with answers that cannot be sent.
@@ -206,7 +206,7 @@ impl Daemon {
     }
 
     pub(super) fn lost_ways(&self, now: Instant, settings: &Resource) -> Vec<LostWay> {
-        self.ways.of(now, settings, |by| has_reporter(&self.resources, &self.keeper, by))
+        self.ways.of(now, settings, |by| self.common.links.has(by))
     }
 
     pub(super) fn on_switchover(&mut self, pass: &mut Pass<'_>, conn: ConnId, name: &str, to: Option<String>) {

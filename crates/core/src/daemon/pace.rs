@@ -1,4 +1,4 @@
-//! The pace at which workers begin that nobody waits for. A thousand at once would take the processor from those that run, which would then
+//! The pace at which guardians begin that nobody waits for. A thousand at once would take the processor from those that run, which would then
 //! look dead to the other nodes. Decides when the next one may begin; whether one is needed, its supervisor decides.
 
 use crate::time::{Duration, Instant};
@@ -7,17 +7,13 @@ use crate::time::{Duration, Instant};
 const FREE: u32 = 32;
 /// Beyond that there is one in this time: a hundred in a second take about a third of a processor.
 const STEP: Duration = Duration::from_millis(10);
-/// On a machine that cannot keep up, one in this time wakes that need not: its lease is safer with the main daemon, which goes first.
-const BUSY_STEP: Duration = Duration::from_millis(200);
-/// A machine counts as busy for so long after the last sign of that.
-const BUSY_FOR: Duration = Duration::from_secs(3);
 
-/// So many workers that rest are told at once that their primary is gone,
+/// So many scripts are told of a complaint at once,
 const FREE_NEWS: u32 = 128;
-/// and beyond that one in this time. Each calls its script at every heartbeat from then on.
+/// and beyond that one in this time.
 const NEWS_STEP: Duration = Duration::from_millis(50);
 
-/// Silent workers of standbys are replaced one in this time. When hundreds are silent, the machine is to blame, and new ones would add to its work.
+/// Silent guardians of standbys are replaced one in this time. When hundreds are silent, the machine is to blame, and new ones would add to its work.
 const REPLACE_STEP: Duration = Duration::from_secs(1);
 
 /// Of all resources of a node.
@@ -25,24 +21,21 @@ const REPLACE_STEP: Duration = Duration::from_secs(1);
 pub(crate) struct Pace {
     /// When the next one would begin, if none were free.
     next: Instant,
-    busy_until: Instant,
-    /// When the last one woke that need not.
-    woke: Instant,
     /// When all of [`FREE_NEWS`] are free again.
     news_free_at: Instant,
-    /// When the next silent worker of a standby may be replaced.
+    /// When the next silent guardian of a standby may be replaced.
     replaces_at: Instant,
 }
 
 impl Pace {
-    /// When a worker may begin that is wanted now.
+    /// When a guardian may begin that is wanted now.
     pub(crate) fn turn(&mut self, now: Instant) -> Instant {
         let at = self.next.max(now - STEP * FREE);
         self.next = at + STEP;
         at.max(now)
     }
 
-    /// Whether a worker that rests may be woken for news on which no takeover waits.
+    /// Whether a script may be told of a complaint, on which no takeover waits.
     pub(crate) fn may_tell(&mut self, now: Instant) -> bool {
         let next = self.news_free_at.max(now) + NEWS_STEP;
         let may = next.since(now) <= NEWS_STEP * FREE_NEWS;
@@ -52,28 +45,13 @@ impl Pace {
         may
     }
 
-    /// Now, if a silent worker of a standby may be replaced; otherwise when to ask again.
+    /// Now, if a silent guardian of a standby may be replaced; otherwise when to ask again.
     pub(crate) fn turn_to_replace(&mut self, now: Instant) -> Instant {
         if now < self.replaces_at {
             return self.replaces_at;
         }
         self.replaces_at = now + REPLACE_STEP;
         now
-    }
-
-    /// The machine cannot keep up.
-    pub(crate) fn note_busy(&mut self, now: Instant) {
-        self.busy_until = now + BUSY_FOR;
-    }
-
-    /// Whether one may wake now that has rested, and need not: it takes as much as two that begin.
-    pub(crate) fn may_wake(&mut self, now: Instant) -> bool {
-        let at = self.next.max(now - STEP * FREE);
-        let may = at <= now && now >= self.busy_until.min(self.woke + BUSY_STEP);
-        if may {
-            (self.next, self.woke) = (at + STEP * 2, now);
-        }
-        may
     }
 }
 
@@ -85,22 +63,12 @@ mod tests {
     const NOW: Instant = Instant::from_nanos(1_000_000_000_000);
 
     #[test]
-    fn few_wake_on_a_busy_machine_and_those_that_begin_do_not_wait_for_that() {
-        let mut pace = Pace::default();
-        pace.note_busy(NOW);
-        assert_eq!([0, 100, 200].map(|after| pace.may_wake(NOW + ms(after))), [true, false, true]);
-        assert_eq!(pace.turn(NOW + ms(200)), NOW + ms(200));
-        assert!((0..10).all(|_| pace.may_wake(NOW + s(3))));
-    }
-
-    #[test]
     fn a_few_begin_at_once_and_many_one_after_the_other() {
         let mut pace = Pace::default();
         for _ in 0..=FREE {
             assert_eq!(pace.turn(NOW), NOW);
         }
         assert_eq!((pace.turn(NOW), pace.turn(NOW)), (NOW + ms(10), NOW + ms(20)));
-        assert!(!pace.may_wake(NOW) && pace.may_wake(NOW + ms(400)), "who rests has time");
         let mut pace = Pace { next: NOW + ms(30), ..Pace::default() };
         // Whoever comes later waits behind those that wait already.
         assert_eq!(pace.turn(NOW + ms(5)), NOW + ms(30));

@@ -2,7 +2,6 @@
 
 use alloc::string::ToString;
 
-use super::action::Action;
 use super::caller::{Caller, Proof};
 use super::ids::ConnId;
 use super::{Daemon, Pass, PeerProtocol};
@@ -97,10 +96,11 @@ impl Daemon {
                 let runs = Some((self.config.node.clone(), self.digest));
                 pass.reply(conn, AboutReply { statedir: self.config.statedir.clone(), leaves, runs }.encode());
             }
-            // Their workers wait for the next daemon as they do when this one is killed.
+            // Their guardians wait for the next daemon as they do when this one is killed.
             Request::Leave if caller.is_local() && self.peers == PeerProtocol::Lease && !self.stopping => {
                 pass.commanded(None, "leave", &caller);
-                pass.out.push(Action::Leave);
+                self.makes_way_since.get_or_insert(pass.now);
+                self.each(pass, |supervisor, cx| supervisor.bridge(cx));
             }
             Request::Pause { resources, by, span } if caller.is_local() => {
                 let paused = Paused { by: operator(&by), since_unix_s: proof.unix_now_s, left: span };

@@ -1,4 +1,4 @@
-//! The resources of a daemon: found by name and by worker, and which of them have something to do. Who changes one gets it from here, so that
+//! The resources of a daemon: found by name and by guardian, and which of them have something to do. Who changes one gets it from here, so that
 //! only those are looked at again that were changed or whose time has come: for each message one, though there are a thousand.
 //! Decides nothing about any of them.
 
@@ -76,12 +76,12 @@ impl Resources {
         self.list.get_mut(at)
     }
 
-    /// The same of that which has this worker.
+    /// The same of that which has this guardian.
     pub(crate) fn prolong_of(&mut self, id: WorkerId) -> Option<&mut Supervisor> {
         self.prolong(*self.workers.get(&id)?)
     }
 
-    /// That which has this worker.
+    /// That which has this guardian.
     pub(crate) fn touch_worker(&mut self, id: WorkerId) -> Option<&mut Supervisor> {
         let at = *self.workers.get(&id)?;
         self.touch(at).filter(|supervisor| supervisor.worker() == Some(id))

@@ -4,6 +4,8 @@ use super::reloads::MAX_RELOAD_CALLERS;
 use super::*;
 use crate::config::Algorithm;
 use crate::supervisor::WorkerExit;
+use crate::tenure::Finding;
+use crate::tenure::{Farewell, Order, RemoteReport, Report};
 use crate::testing::{B, C, DaemonBench, RESOURCE, WATCHDOG, config, config_of, ms, s};
 use crate::types::{ErrorCode, Role, State};
 use crate::wire::nv::List;
@@ -12,14 +14,16 @@ use crate::wire::reply::{Entry, Reply, RoleReply, StatusReply, SwitchoverReply, 
 use crate::wire::request::{Request, Via};
 use crate::wire::session::{Answer, Refusal};
 use crate::wire::signature::Signature;
-use crate::worker::{Farewell, Order, RemoteReport, Report};
 use alloc::boxed::Box;
 use alloc::string::ToString;
 use alloc::{format, vec};
 use core::net::IpAddr;
 
+mod adoption;
 mod callers;
+mod calm;
 mod fuzz;
+mod links;
 mod reload;
 mod roles;
 mod status;
@@ -100,9 +104,8 @@ fn many_workers_begin_one_after_the_other_but_those_of_primaries() {
     let text: String =
         (0..100).map(|number| format!("resource r{number} {{ exec /x\n on a {{ remote none }} }}\n")).collect();
     let mut bench = DaemonBench::of(config_of(&text));
-    let begun = |bench: &DaemonBench| {
-        bench.actions.iter().filter(|action| matches!(action, Action::StartWorker { .. })).count()
-    };
+    let begun =
+        |bench: &DaemonBench| bench.actions.iter().filter(|action| matches!(action, Action::Assigned { .. })).count();
     let all = |bench: &mut DaemonBench, role, resources: &[&str]| {
         bench.control(&Request::SetRole { role, resources: names(resources), force: false });
     };

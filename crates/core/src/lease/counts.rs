@@ -23,7 +23,7 @@ impl Counts {
         }
     }
 
-    /// A lease that both of two nodes carry tells what its holder has in force, some heartbeats before that one is asked, and where no worker asks.
+    /// A lease that both of two nodes carry tells what its holder has in force, some heartbeats before that one is asked, and where no tenure asks.
     /// `told`: the voters of its file. It does not tell whether that node knows the file here.
     pub(crate) fn on_renewal(&mut self, node: &str, in_force: u64, told: u64) {
         if self.0.get(node) != Some(&None) {
@@ -44,7 +44,7 @@ impl Counts {
         self.0.values_mut().for_each(|voters| _ = voters.take_if(|voters| *voters != told));
     }
 
-    /// What a worker has heard since, of these nodes.
+    /// What a tenure has heard since, of these nodes.
     pub(crate) fn update(&mut self, later: &Self, nodes: &[String]) {
         later.0.iter().for_each(|(node, voters)| self.note(node, *voters));
         self.0.retain(|node, _| nodes.contains(node));

@@ -15,7 +15,7 @@
 //!
 //! **A pause that ends by itself.** Its votes are kept until that end, and then bind for a whole hold: the voter counts both from the receipt of the
 //! question, longer by what clocks may differ over all of that. The holder's lease ends one lease after the pause, by its own clock, unless it is
-//! renewed: so a primary that has died meanwhile is replaced. A worker that is to leave the resource running asks first for votes that are kept
+//! renewed: so a primary that has died meanwhile is replaced. A tenure that is to leave the resource running asks first for votes that are kept
 //! without end.
 //!
 //! **Votes that are not known.** A voter without its record, or with one older than what a candidate knows, may have promised anything: it gives no
@@ -89,7 +89,7 @@ pub struct Terms {
     pub budget: Budget,
 }
 
-/// How a resource is ended when its lease is over. It goes with the lease from worker to worker: the voters wait no longer, whatever the file says by now.
+/// How a resource is ended when its lease is over. It goes with the lease from tenure to tenure: the voters wait no longer, whatever the file says by now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Budget {
     /// How long `kill` may take, or `stop` where the script knows no `kill`.

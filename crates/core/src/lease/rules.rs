@@ -47,17 +47,17 @@ pub enum Rule {
     KillAtEnd,
     /// The lease is given back after `stop`, not before.
     StopThenRelease,
-    /// What a worker that died has left running goes on no longer than its lease.
+    /// What a tenure that died has left running goes on no longer than its lease.
     KeepUntil,
     /// While that runs, a candidate on the same node does not give back the votes that it got: they are those of that lease, too.
     KeepVotes,
-    /// A primary's worker that stands still is replaced in time.
+    /// A primary's tenure that stands still is replaced in time.
     ReplaceFrozen,
-    /// What an earlier worker of a node has said does not count for its later one.
+    /// What an earlier tenure of a node has said does not count for its later one.
     CloseOlder,
     /// A vote that is kept binds until its holder asks again, whatever the time.
     KeptBinds,
-    /// Only what a majority keeps its votes for is left running by a worker that ends.
+    /// Only what a majority keeps its votes for is left running by a tenure that ends.
     KeptMajority,
     /// Votes that are kept for a pause that ends by itself do not carry the lease for longer.
     PauseEnds,

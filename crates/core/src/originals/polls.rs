@@ -8,14 +8,14 @@ use crate::config::{Address, Resource};
 use crate::event::Event;
 use crate::hooks::Hook;
 use crate::originals::action::OriginalAction;
+use crate::tenure::action::Action;
+use crate::tenure::base::Base;
+use crate::tenure::finding::Finding;
+use crate::tenure::report::RemoteReport;
+use crate::tenure::session::SessionId;
+use crate::tenure::unreached::Unreached;
 use crate::time::{Instant, next_beat};
 use crate::types::{Role, State};
-use crate::worker::action::Action;
-use crate::worker::base::Base;
-use crate::worker::ids::LinkId;
-use crate::worker::report::RemoteReport;
-use crate::worker::to_daemon::ToDaemon;
-use crate::worker::unreached::Unreached;
 
 #[derive(Debug)]
 pub(crate) struct Polls {
@@ -28,7 +28,7 @@ pub(crate) struct Polls {
 #[derive(Debug)]
 struct Polled {
     address: Address,
-    poll: Option<LinkId>,
+    poll: Option<SessionId>,
     /// That poll was sent in an earlier round.
     overdue: bool,
     /// What it answered last; `None` when it did not.
@@ -74,7 +74,7 @@ impl Polls {
             // The silence may be mine: begin anew instead of complaining.
             base.event(Event::WokeLate { by: late });
         } else if self.round_open {
-            self.judge(now, base);
+            self.judge(base);
         }
         self.next_heartbeat = next_beat(self.next_heartbeat, now, base.heartbeat());
         self.round_open = true;
@@ -88,13 +88,7 @@ impl Polls {
     }
 
     /// One has answered, or why not. The round is over when all have.
-    pub(crate) fn on_answer(
-        &mut self,
-        now: Instant,
-        base: &mut Base,
-        link: LinkId,
-        answer: Result<(Role, State), String>,
-    ) {
+    pub(crate) fn on_answer(&mut self, base: &mut Base, link: SessionId, answer: Result<(Role, State), String>) {
         let Some(remote) = self.list.iter_mut().find(|remote| remote.poll == Some(link)) else { return };
         remote.poll = None;
         match answer {
@@ -113,19 +107,19 @@ impl Polls {
             }
         }
         if self.round_open && self.list.iter().all(|remote| remote.poll.is_none()) {
-            self.judge(now, base);
+            self.judge(base);
         }
     }
 
     /// The end of a round: the secondaries are told when no primary runs the resource.
-    fn judge(&mut self, now: Instant, base: &mut Base) {
+    fn judge(&mut self, base: &mut Base) {
         self.round_open = false;
         if self.list.iter().any(Polled::runs) {
             return base.set_state(State::Run);
         }
         base.set_state(State::Unknown);
-        base.tell(ToDaemon::Complained);
-        base.call(now, Hook::Complain, "no primary runs the resource");
+        base.tell(Finding::Complained);
+        base.call(Hook::Complain, "no primary runs the resource");
         for remote in self.list.iter().filter(|remote| matches!(remote.known, Some((Role::Secondary, _)))) {
             base.act(Action::Original(OriginalAction::Complain(remote.address.clone())));
         }
@@ -143,7 +137,7 @@ impl Polls {
         if base.resource.timeout != before.timeout {
             self.round_open = false;
             let polls = self.list.iter_mut().filter_map(|remote| remote.poll.take());
-            polls.for_each(|poll| base.act(Action::Disconnect(poll)));
+            polls.for_each(|poll| base.act(Action::Original(OriginalAction::Disconnect(poll))));
         }
     }
 

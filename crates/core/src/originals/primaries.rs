@@ -1,4 +1,4 @@
-//! The main daemon's side of one resource among originals: the handshakes of primaries, the one that is served, and the polls of watchdogs.
+//! The supervisor's side of one resource among originals: the handshakes of primaries, the one that is served, and the polls of watchdogs.
 //! Decides what a primary that calls is answered; never the role of this node.
 
 use alloc::vec::Vec;
@@ -10,31 +10,25 @@ use crate::daemon::action::Action;
 use crate::daemon::ids::{ConnId, WorkerId};
 use crate::event::RoleReason;
 use crate::supervisor::context::Context;
+use crate::tenure::session::SessionId;
 use crate::time::{Duration, Instant};
 use crate::types::Role;
 use crate::wire::session::{Answer, Refusal};
-use crate::worker::ids::LinkId;
-use crate::worker::order::Order;
 
 /// Handshakes of one remote for one resource that may be half done: it needs one, and may have left some behind. Counted for each remote by
 /// itself, so that none can keep another out.
 pub const MAX_HALF_OPEN: usize = 8;
 /// Two nodes that have yielded to each other choose among so many heartbeats when to stand again.
 const YIELD_BEATS: u32 = 8;
-/// A primary's worker is told of polls at most so often within a heartbeat: it counts silence in heartbeats, and whoever polls all the time
-/// shall not keep it busy.
-const POLLS_TOLD_PER_HEARTBEAT: u32 = 4;
 
 /// All that a supervisor knows among originals alone. A resource that has this has no lease.
 #[derive(Debug, Default)]
 pub(crate) struct Originals {
-    /// The connection from a primary that the worker serves.
-    pub(crate) served: Option<(LinkId, Address)>,
+    /// The connection from a primary that the tenure serves.
+    pub(crate) served: Option<(SessionId, Address)>,
     /// The primary whose connection was lost last.
     pub(crate) lost: Option<Address>,
     half_open: Vec<HalfOpen>,
-    /// The worker that was told of a poll last, and when.
-    told_poll: Option<(WorkerId, Instant)>,
 }
 
 /// A primary that makes a step of its handshake.
@@ -91,7 +85,7 @@ impl Originals {
         }
     }
 
-    /// The second step, on a second connection: a secondary's worker is given both.
+    /// The second step, on a second connection: a secondary's tenure is given both.
     pub(crate) fn on_token(
         &mut self,
         cx: &mut Context<'_>,
@@ -106,7 +100,7 @@ impl Originals {
         // The first connection stays until its time is over: its end, seen first, would hide this answer.
         let worker = worker.ok_or(Refusal::Busy)?;
         let Call { conn: asks, remote: from, .. } = self.half_open.swap_remove(at).call;
-        let link = LinkId(cx.new_id());
+        let link = SessionId(cx.new_id());
         self.served = Some((link, from.clone()));
         cx.out.push(Action::Serve { worker, link, from, asks, answers: call.conn, resuid });
         Ok(())
@@ -127,15 +121,6 @@ impl Originals {
 
     pub(crate) fn close_all(&mut self, cx: &mut Context<'_>) {
         cx.out.extend(self.half_open.drain(..).map(|half| Action::Close(half.call.conn)));
-    }
-
-    /// Somebody on the network asks for the state: the primary is not isolated, and its worker is told so.
-    pub(crate) fn on_polled(&mut self, cx: &mut Context<'_>, settings: &Resource, id: WorkerId) {
-        let pause = settings.heartbeat_interval / POLLS_TOLD_PER_HEARTBEAT;
-        if self.told_poll.is_none_or(|(told, at)| told != id || cx.now.since(at) >= pause) {
-            self.told_poll = Some((id, cx.now));
-            cx.out.push(Action::Order { id, order: Order::Polled });
-        }
     }
 
     pub(crate) fn deadline(&self) -> Option<Instant> {

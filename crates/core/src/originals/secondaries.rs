@@ -9,15 +9,15 @@ use crate::config::{Address, Resource};
 use crate::event::{Event, GiveUp};
 use crate::hooks::Hook;
 use crate::originals::action::OriginalAction;
+use crate::tenure::action::Action;
+use crate::tenure::base::Base;
+use crate::tenure::report::RemoteReport;
+use crate::tenure::session::SessionEvent;
+use crate::tenure::session::SessionId;
+use crate::tenure::unreached::Unreached;
 use crate::time::{Duration, Instant};
 use crate::types::State;
 use crate::wire::session::Refusal;
-use crate::worker::action::Action;
-use crate::worker::base::Base;
-use crate::worker::ids::LinkId;
-use crate::worker::input::LinkEvent;
-use crate::worker::report::RemoteReport;
-use crate::worker::unreached::Unreached;
 
 /// Answers come once in a heartbeat: with less than two heartbeats of silence, a late one would be taken for isolation.
 const LEAST_SILENT_HEARTBEATS: u32 = 2;
@@ -56,13 +56,13 @@ struct Remote {
 #[derive(Debug)]
 enum Link {
     Down,
-    Connecting(LinkId),
+    Connecting(SessionId),
     Up(Session),
 }
 
 #[derive(Debug)]
 struct Session {
-    id: LinkId,
+    id: SessionId,
     seq: u64,
     /// Since when a heartbeat has been waiting for its answer.
     waits_since: Option<Instant>,
@@ -120,8 +120,8 @@ impl Secondaries {
             let waits_since = remote.session().and_then(|session| session.waits_since);
             if waits_since.is_some_and(|since| now.since(since) >= timeout) {
                 let link = remote.session().map(|session| session.id);
-                remote.lose(now, base, format!("no answer for {timeout:?}"));
-                link.into_iter().for_each(|link| base.act(Action::Disconnect(link)));
+                remote.lose(base, format!("no answer for {timeout:?}"));
+                link.into_iter().for_each(|link| base.act(Action::Original(OriginalAction::Disconnect(link))));
             }
         }
     }
@@ -134,7 +134,7 @@ impl Secondaries {
                 Link::Down if calls => {
                     let link = base.new_link();
                     remote.link = Link::Connecting(link);
-                    base.act(Action::Connect(link, remote.address.clone()));
+                    base.act(Action::Original(OriginalAction::Connect(link, remote.address.clone())));
                 }
                 Link::Down | Link::Connecting(_) => {}
             }
@@ -146,16 +146,22 @@ impl Secondaries {
         for remote in &mut self.list {
             if let Link::Connecting(link) = remote.link {
                 remote.link = Link::Down;
-                base.act(Action::Disconnect(link));
+                base.act(Action::Original(OriginalAction::Disconnect(link)));
             }
         }
     }
 
     /// News of a connection; a better primary is a reason to give up.
-    pub(crate) fn on_link(&mut self, now: Instant, base: &mut Base, link: LinkId, event: LinkEvent) -> Option<GiveUp> {
+    pub(crate) fn on_link(
+        &mut self,
+        now: Instant,
+        base: &mut Base,
+        link: SessionId,
+        event: SessionEvent,
+    ) -> Option<GiveUp> {
         let remote = self.list.iter_mut().find(|remote| remote.is(link))?;
         match event {
-            LinkEvent::Up => {
+            SessionEvent::Up => {
                 self.last_contact = now;
                 let mut session = Session { id: link, seq: 0, waits_since: None, answers: 0, state: State::Unknown };
                 session.send_heartbeat(now, base);
@@ -164,30 +170,30 @@ impl Secondaries {
                 (remote.busy_since, remote.unreached) = (None, Unreached::default());
                 let name = remote.address.to_string();
                 base.event(Event::Connected { remote: name });
-                base.call(now, Hook::Connect, "connected to a secondary");
+                base.call(Hook::Connect, "connected to a secondary");
             }
-            LinkEvent::Answer { seq, state } => {
-                if remote.on_answer(now, base, seq, state) {
+            SessionEvent::Answer { seq, state } => {
+                if remote.on_answer(base, seq, state) {
                     self.last_contact = now;
                 }
             }
-            LinkEvent::Refused { message, priority } => {
+            SessionEvent::Refused { message, priority } => {
                 let (ours, name) = (base.resource.priority, remote.address.to_string());
                 let busy_since = remote.busy_since.unwrap_or(now);
-                remote.lose(now, base, format!("refused: {message}"));
+                remote.lose(base, format!("refused: {message}"));
                 remote.busy_since = (message == Refusal::Busy.to_string()).then_some(busy_since);
                 let theirs = priority.filter(|theirs| *theirs < ours)?;
                 return Some(GiveUp::Outranked { remote: name, theirs, ours });
             }
-            LinkEvent::Failed(why) => remote.lose(now, base, why),
+            SessionEvent::Failed(why) => remote.lose(base, why),
             // An original answers only when its `stop` is done. The one that this node replaces is silent because it hangs.
-            LinkEvent::Silent(why) => {
+            SessionEvent::Silent(why) => {
                 let busy_since = remote.busy_since.unwrap_or(now);
-                remote.lose(now, base, why);
+                remote.lose(base, why);
                 remote.busy_since = (!remote.replaced).then_some(busy_since);
             }
             // Of protocol 1.
-            LinkEvent::Welcome(_) | LinkEvent::Heard(_) => {}
+            SessionEvent::Welcome(_) | SessionEvent::Heard(_) | SessionEvent::Dead => {}
         }
         None
     }
@@ -203,18 +209,18 @@ impl Secondaries {
             self.list.push(kept.unwrap_or_else(|| Remote::new(address)));
         }
         for mut remote in old {
-            remote.close(now, base, true);
+            remote.close(base);
         }
         // What is under way would go by the old limit.
         if base.resource.timeout != before.timeout {
             let attempts = self.list.iter_mut().filter(|remote| matches!(remote.link, Link::Connecting(_)));
-            attempts.for_each(|remote| remote.close(now, base, false));
+            attempts.for_each(|remote| remote.close(base));
         }
     }
 
-    pub(crate) fn close_all(&mut self, now: Instant, base: &mut Base, tell_script: bool) {
+    pub(crate) fn close_all(&mut self, base: &mut Base) {
         for remote in &mut self.list {
-            remote.close(now, base, tell_script);
+            remote.close(base);
         }
     }
 
@@ -279,7 +285,7 @@ impl Remote {
         }
     }
 
-    fn is(&self, link: LinkId) -> bool {
+    fn is(&self, link: SessionId) -> bool {
         match &self.link {
             Link::Down => false,
             Link::Connecting(id) => *id == link,
@@ -300,7 +306,7 @@ impl Remote {
     }
 
     /// Takes an answer; says whether it is one.
-    fn on_answer(&mut self, now: Instant, base: &mut Base, seq: u64, state: Result<State, i16>) -> bool {
+    fn on_answer(&mut self, base: &mut Base, seq: u64, state: Result<State, i16>) -> bool {
         let Link::Up(session) = &mut self.link else { return false };
         let id = session.id;
         let why = match state {
@@ -315,13 +321,13 @@ impl Remote {
             }
             Err(number) => format!("it answered with error {number}"),
         };
-        self.lose(now, base, why);
-        base.act(Action::Disconnect(id));
+        self.lose(base, why);
+        base.act(Action::Original(OriginalAction::Disconnect(id)));
         false
     }
 
     /// The connection, or the attempt to make it, has come to nothing.
-    fn lose(&mut self, now: Instant, base: &mut Base, why: String) {
+    fn lose(&mut self, base: &mut Base, why: String) {
         let was_up = self.session().is_some();
         self.link = Link::Down;
         self.tried = true;
@@ -329,21 +335,20 @@ impl Remote {
         let remote = self.address.to_string();
         if was_up {
             base.event(Event::Disconnected { remote, why });
-            base.call(now, Hook::Disconnect, "connection to a secondary lost");
+            base.call(Hook::Disconnect, "connection to a secondary lost");
         } else {
             self.unreached.tell(base, remote, why);
         }
     }
 
-    fn close(&mut self, now: Instant, base: &mut Base, tell_script: bool) {
+    fn close(&mut self, base: &mut Base) {
         match core::mem::replace(&mut self.link, Link::Down) {
             Link::Down => {}
-            Link::Connecting(id) => base.act(Action::Disconnect(id)),
+            Link::Connecting(id) => base.act(Action::Original(OriginalAction::Disconnect(id))),
             Link::Up(session) => {
-                base.act(Action::Disconnect(session.id));
-                if tell_script {
-                    base.call(now, Hook::Disconnect, "connection to a secondary closed");
-                }
+                base.act(Action::Original(OriginalAction::Disconnect(session.id)));
+
+                base.call(Hook::Disconnect, "connection to a secondary closed");
             }
         }
     }

@@ -9,23 +9,23 @@ use crate::event::Event;
 use crate::hooks::Hook;
 use crate::originals::action::OriginalAction;
 use crate::originals::input::OriginalInput;
+use crate::tenure::action::Action;
+use crate::tenure::base::Base;
+use crate::tenure::finding::Finding;
+use crate::tenure::report::RemoteReport;
+use crate::tenure::session::SessionId;
 use crate::time::{Duration, Instant};
 use crate::types::State;
-use crate::worker::action::Action;
-use crate::worker::base::Base;
-use crate::worker::ids::LinkId;
-use crate::worker::report::RemoteReport;
-use crate::worker::to_daemon::ToDaemon;
 
 /// Two heartbeats without a word from the primary, and the connection counts as lost (as in hastmon 0.3).
 fn silence_limit(base: &Base) -> Duration {
     base.heartbeat() * 2
 }
 
-/// News that are not for this worker. A primary that it does not serve is not kept waiting.
+/// News that are not for this tenure. A primary that it does not serve is not kept waiting.
 pub(crate) fn turn_away(base: &mut Base, said: &OriginalInput) {
     if let OriginalInput::PrimaryConnected { link, .. } = said {
-        base.act(Action::Disconnect(*link));
+        base.act(Action::Original(OriginalAction::Disconnect(*link)));
     }
 }
 
@@ -35,7 +35,7 @@ pub(crate) struct Served(Option<Primary>);
 
 #[derive(Debug)]
 struct Primary {
-    link: LinkId,
+    link: SessionId,
     from: String,
     last_heard: Instant,
 }
@@ -49,17 +49,17 @@ impl Served {
     pub(crate) fn on_timer(&mut self, now: Instant, base: &mut Base) {
         let limit = silence_limit(base);
         let silent = self.0.take_if(|primary| now.since(primary.last_heard) >= limit);
-        Self::lost(now, base, silent, format!("no heartbeat for {limit:?}"));
+        Self::lost(base, silent, format!("no heartbeat for {limit:?}"));
     }
 
     /// News of a primary. `state`: what it is told of the resource here when it asks.
     pub(crate) fn hear(&mut self, now: Instant, base: &mut Base, said: OriginalInput, state: State) {
         match said {
             OriginalInput::PrimaryConnected { link, from } if base.ending.is_none() => {
-                Self::lost(now, base, self.0.take(), "a newer connection takes its place".to_string());
+                Self::lost(base, self.0.take(), "a newer connection takes its place".to_string());
                 base.event(Event::Connected { remote: from.clone() });
                 self.0 = Some(Primary { link, from, last_heard: now });
-                base.call(now, Hook::Connect, "a primary has connected");
+                base.call(Hook::Connect, "a primary has connected");
             }
             OriginalInput::Heartbeat { link, seq } => {
                 if let Some(primary) = self.0.as_mut().filter(|primary| primary.link == link) {
@@ -68,9 +68,11 @@ impl Served {
                 }
             }
             OriginalInput::PrimaryLost { link, why } => {
-                Self::lost(now, base, self.0.take_if(|primary| primary.link == link), why);
+                Self::lost(base, self.0.take_if(|primary| primary.link == link), why);
             }
-            OriginalInput::PrimaryConnected { .. } | OriginalInput::Polled { .. } => turn_away(base, &said),
+            OriginalInput::PrimaryConnected { .. } | OriginalInput::Polled { .. } | OriginalInput::Link(..) => {
+                turn_away(base, &said)
+            }
         }
     }
 
@@ -78,16 +80,15 @@ impl Served {
     pub(crate) fn reconfigure(&mut self, now: Instant, base: &mut Base) {
         let stays = |from: &str| base.resource.remotes.iter().any(|remote| remote.to_string() == from);
         let gone = self.0.take_if(|primary| !stays(&primary.from));
-        Self::lost(now, base, gone, "it is no longer a remote".to_string());
+        Self::lost(base, gone, "it is no longer a remote".to_string());
         self.0.iter_mut().for_each(|primary| primary.last_heard = now);
     }
 
-    pub(crate) fn close(&mut self, now: Instant, base: &mut Base, tell_script: bool) {
+    pub(crate) fn close(&mut self, base: &mut Base) {
         if let Some(primary) = self.0.take() {
-            base.act(Action::Disconnect(primary.link));
-            if tell_script {
-                base.call(now, Hook::Disconnect, "connection from the primary closed");
-            }
+            base.act(Action::Original(OriginalAction::Disconnect(primary.link)));
+
+            base.call(Hook::Disconnect, "connection from the primary closed");
         }
     }
 
@@ -96,11 +97,11 @@ impl Served {
         resource.remotes.iter().map(|remote| RemoteReport::Connected(connected(&remote.to_string()))).collect()
     }
 
-    fn lost(now: Instant, base: &mut Base, gone: Option<Primary>, why: String) {
+    fn lost(base: &mut Base, gone: Option<Primary>, why: String) {
         let Some(primary) = gone else { return };
-        base.act(Action::Disconnect(primary.link));
-        base.tell(ToDaemon::PrimaryGone(primary.link));
+        base.act(Action::Original(OriginalAction::Disconnect(primary.link)));
+        base.tell(Finding::PrimaryGone(primary.link));
         base.event(Event::Disconnected { remote: primary.from, why });
-        base.call(now, Hook::Disconnect, "connection from the primary lost");
+        base.call(Hook::Disconnect, "connection from the primary lost");
     }
 }

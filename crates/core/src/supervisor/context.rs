@@ -1,11 +1,14 @@
 //! What a supervisor needs from the daemon while it decides.
 
+use alloc::string::String;
 use alloc::vec::Vec;
 
 use crate::config::Resource;
 use crate::daemon::action::Action;
-use crate::daemon::ids::ConnId;
+use crate::daemon::ids::{ConnId, WorkerId};
+use crate::daemon::links::Links;
 use crate::daemon::pace::Pace;
+use crate::daemon::routines::Routines;
 use crate::event::Event;
 use crate::fence::rivals::Rivals;
 use crate::names::Names;
@@ -19,16 +22,23 @@ const FEW_RESOURCES: usize = 32;
 #[derive(Debug, Default)]
 pub(crate) struct Common {
     /// Differs from start to start of the daemon.
-    pub(super) seed: u64,
-    next_id: u64,
+    pub(crate) seed: u64,
+    pub(crate) next_id: u64,
     /// How many the configuration has.
     pub(crate) resources: usize,
+    pub(crate) has_hardware_watchdog: bool,
     pub(crate) pace: Pace,
     /// When another node was heard to have begun with one of those that wait for their turn there: it gets on with them.
-    pub(super) turn_came_elsewhere: Option<Instant>,
+    pub(crate) turn_came_elsewhere: Option<Instant>,
     /// What the names of the configuration stand for.
     pub(crate) names: Names,
     pub(crate) rivals: Rivals,
+    pub(crate) links: Links,
+    /// Switchovers that do not take place, and why: `explain` adds what to do about it.
+    pub(crate) refusals: Vec<(WorkerId, String)>,
+    pub(crate) routines: Routines,
+    #[cfg(test)]
+    pub(crate) is_whole: bool,
 }
 
 impl Common {
@@ -39,16 +49,6 @@ impl Common {
     /// Whether the scripts of this node could be what keeps it busy.
     pub(crate) const fn has_many(&self) -> bool {
         self.resources > FEW_RESOURCES
-    }
-
-    /// What a connection is called outside of this process: no other daemon, and none after this one, has a connection of that name.
-    pub(crate) const fn number_of(&self, conn: ConnId) -> u64 {
-        conn.0 ^ self.seed
-    }
-
-    /// The connection that is called so.
-    pub(crate) const fn named(&self, number: u64) -> ConnId {
-        ConnId(number ^ self.seed)
     }
 }
 

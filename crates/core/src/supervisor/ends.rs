@@ -1,4 +1,4 @@
-//! The end of a worker's process: decides what may still run, whether the role changes, and when the next worker begins.
+//! The end of a guardian's process: decides what may still run, whether the role changes, and when the next guardian begins.
 
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
@@ -10,23 +10,23 @@ use crate::failures::Failure;
 use crate::hooks::SignalName;
 use crate::lease::FOR_EVER;
 use crate::started::Started;
+use crate::tenure::report::Farewell;
 use crate::time::Duration;
 use crate::types::{Role, State};
-use crate::worker::report::Farewell;
 
-/// A worker that died is followed by a new one after this pause, so that one that dies at once does not burn the machine.
+/// A guardian that died is followed by a new one after this pause, so that one that dies at once does not burn the machine.
 pub(super) const RESTART_PAUSE: Duration = Duration::from_secs(1);
-/// With the lease, the pause is this part of a heartbeat at most: what runs must be stopped before the lease of the worker that died is over.
+/// With the lease, the pause is this part of a heartbeat at most: what runs must be stopped before the lease of the guardian that died is over.
 const RESTARTS_PER_HEARTBEAT: u32 = 4;
 /// One that ends at once, again and again, is tried after pauses that grow up to this one: what it lacks (memory, descriptors) is missing for a
 /// while, and each end is told.
 const LONGEST_RESTART_PAUSE: Duration = Duration::from_secs(30);
 /// A `stop` that fails again and again is tried after pauses that grow up to this one: the resource may run twice meanwhile.
 const LONGEST_STOP_PAUSE: Duration = Duration::from_secs(8);
-/// The exit code of a worker that asks to be started again (sysexits: EX_TEMPFAIL).
+/// The exit code of a guardian that asks to be started again (sysexits: EX_TEMPFAIL).
 const TEMPORARY_FAILURE: i32 = 75;
 
-/// How a worker process ended.
+/// How a guardian process ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum WorkerExit {
     /// It said farewell.
@@ -39,20 +39,20 @@ pub enum WorkerExit {
     NotStarted(String),
 }
 
-/// What the ends of workers have left behind.
+/// What the ends of guardians have left behind.
 #[derive(Debug, Default)]
 pub(super) struct Ends {
-    /// How many workers have ended at once, one after the other, while no lease ran.
+    /// How many guardians have ended at once, one after the other, while no lease ran.
     at_once: u32,
-    /// Why no worker could be started, as told.
+    /// Why no guardian could be started, as told.
     pub(super) not_started: Option<String>,
     /// What the starts came to after which this node gave up, last; or the `stop` that is tried again.
     pub(super) gave_up_over: Vec<Failure>,
-    /// The last worker died, or could not stop what it had in hand, and that may still run: the script that can stop it.
+    /// The last guardian died, or could not stop what it had in hand, and that may still run: the script that can stop it.
     pub(super) left_running: Option<Started>,
-    /// How many workers in a row have said that they could not.
+    /// How many guardians in a row have said that they could not.
     pub(super) stops_in_vain: u32,
-    /// Workers that were started for that since the resource is to leave.
+    /// Guardians that were started for that since the resource is to leave.
     pub(super) last_workers: u32,
     /// The resource may run here without a right to: a `stop` has failed, or a primary has died that was to stop it or that had no kept votes. Until it
     /// is known that it does not run.
@@ -62,11 +62,15 @@ pub(super) struct Ends {
 }
 
 impl Supervisor {
-    /// The worker's process has ended, or could not be started.
+    /// The guardian's process has ended, or could not be started.
     pub(crate) fn on_worker_exit(&mut self, cx: &mut Context<'_>, id: WorkerId, exit: WorkerExit) {
         if self.worker() != Some(id) {
             return;
         }
+        self.wake(cx, None);
+        // A guardian that was told to leave had nothing left to do, however it has ended.
+        let exit =
+            self.latest.tenure.take().and_then(|tenure| tenure.farewell().cloned()).map_or(exit, WorkerExit::Farewell);
         self.on_primary_gone(cx.now, None);
         self.note_what_is_left(&exit);
         self.mind_hand_over_cut_short(cx, &exit);
@@ -114,7 +118,7 @@ impl Supervisor {
         self.on_unasked_end(cx, exit, failures, (may_run, wanted));
     }
 
-    /// The worker has ended by itself. `may_run`: it could not stop the resource; `wanted`: a node has asked for it.
+    /// The guardian has ended by itself. `may_run`: it could not stop the resource; `wanted`: a node has asked for it.
     fn on_unasked_end(
         &mut self,
         cx: &mut Context<'_>,
@@ -195,8 +199,8 @@ impl Supervisor {
         self.set_role(cx, Role::Secondary, RoleReason::GaveUp(why));
     }
 
-    /// A worker that dies may have left running what it had in hand. One that says farewell has stopped it, or says that it could not: in
-    /// a role in which no other worker would find that, it is tried again.
+    /// A guardian that dies may have left running what it had in hand. One that says farewell has stopped it, or says that it could not: in
+    /// a role in which no other guardian would find that, it is tried again.
     fn note_what_is_left(&mut self, exit: &WorkerExit) {
         let reports = |state| self.report.as_ref().is_some_and(|report| report.state == state);
         let (is_stopped, stop_failed) = (reports(State::Stopped), reports(State::Failed));
@@ -238,7 +242,7 @@ impl Supervisor {
 
     fn restart_worker(&mut self, cx: &mut Context<'_>, how: String) {
         self.event(cx, Event::WorkerDied { how, then: WorkerNext::Restart });
-        // A lease does not wait for a worker that had lived for a while.
+        // A lease does not wait for a guardian that had lived for a while.
         let lived = cx.now.since(self.latest.began);
         let holds = self.lease_until.is_some_and(|until| cx.now < until);
         self.ends.at_once = if lived < RESTART_PAUSE && !holds { self.ends.at_once.saturating_add(1) } else { 0 };
@@ -251,7 +255,7 @@ impl Supervisor {
         // Nobody else stops what may run here, and another node may run it already.
         let may_run = self.told == Role::Primary || self.ends.must_stop;
         let pause = pause.min(if may_run { RESTART_PAUSE } else { LONGEST_RESTART_PAUSE });
-        // The voters wait for one `stop` from the end of the lease, and for no pause. Only workers that end again and again after that get one.
+        // The voters wait for one `stop` from the end of the lease, and for no pause. Only guardians that end again and again after that get one.
         let due = self.lease_until.filter(|_| may_run && self.ends.at_once <= 1).unwrap_or(FOR_EVER);
         self.worker = Process::Pausing((cx.now + pause).min(due.max(cx.now)));
     }

@@ -1,19 +1,19 @@
-//! What the main daemon does about nodes that are missed ([`fence`](crate::fence)): it has the script called, and tells of what comes of it.
+//! What the supervisor does about nodes that are missed ([`fence`](crate::fence)): it has the script called, and tells of what comes of it.
 
 use alloc::string::{String, ToString as _};
 use alloc::vec::Vec;
 
 use super::notice::Freed;
-use super::{Context, Rests, Supervisor};
+use super::{Context, Supervisor};
 use crate::daemon::action::Action;
 use crate::event::Event;
 use crate::fence::{Decision, View};
 use crate::hooks::Exit;
 use crate::lease::Voters;
 use crate::pair::{is_fenced_pair, is_pair, outgrows_pair};
+use crate::tenure::order::Order;
 use crate::time::{Duration, Instant};
 use crate::types::Role;
-use crate::worker::order::Order;
 
 impl Supervisor {
     pub(super) fn fence_deadline(&self) -> Option<Instant> {
@@ -23,8 +23,8 @@ impl Supervisor {
     /// This node takes over as soon as it can, or has.
     fn may_fence(&self, now: Instant) -> bool {
         let is_free = !self.leaving && !self.is_paused() && self.settings.fence.is_some();
-        // Of two nodes the other one may have nobody who speaks to this daemon. While the worker rests it is heard by the keeper.
-        let is_deaf = self.latest.rests != Rests::No && is_fenced_pair(&self.settings);
+        // Of two nodes the other one may have nobody who speaks to this daemon. Its answers to a routine are not noted.
+        let is_deaf = self.latest.calm.is_some() && is_fenced_pair(&self.settings);
         // It may have said that it has a third node in its file, and then does not go on alone.
         let is_outgrown = self.voters_in_force().is_some_and(|now| outgrows_pair(now.len(), self.settings.nodes.len()));
         is_free

@@ -1,20 +1,34 @@
-//! A lease goes on by the same votes under the next daemon or worker, and when two nodes are to become three. Decides when the nodes of the file take their
+//! A lease goes on by the same votes under the next daemon or tenure, and when two nodes are to become three. Decides when the nodes of the file take their
 //! place: as soon as the voter of this node may go by them.
 
 use alloc::string::ToString;
 
 use super::{Context, Supervisor};
+use crate::guardian::words::Heritage;
+use crate::guardian::words::RESTART_TIME;
 use crate::lease::voter::Voter;
 use crate::lease::{Unasked, Voters};
 use crate::pair::is_pair;
-use crate::succession::Counted;
+use crate::tenure::order::Order;
 use crate::time::Instant;
 use crate::types::Role;
-use crate::worker::order::Order;
 
 impl Supervisor {
+    /// The daemon is about to make way for the next one.
+    pub(crate) fn bridge(&mut self, cx: &mut Context<'_>) {
+        if self.holds_lease(cx.now) {
+            self.order(cx, Order::Bridge);
+        }
+    }
+
+    /// Whether the lease has been renewed for that, which was asked for then.
+    pub(crate) fn is_bridged(&self, since: Instant) -> bool {
+        let needed = since + self.settings.lease.max(RESTART_TIME);
+        !self.holds_lease(since) || self.lease_until.is_none_or(|until| until >= needed)
+    }
+
     /// Goes on with the votes that the waiting primary counts.
-    pub(super) fn count_as_before(&mut self, now: Instant, counts: &Counted) {
+    pub(super) fn count_as_before(&mut self, now: Instant, counts: &Heritage) {
         let before = Voters::new(counts.voters.iter().cloned());
         // A longer way is gone step by step, for which no vote may be bound.
         let is_one_step = !before.is_empty() && before.difference(&Voters::of(&self.settings)).len() == 1;
@@ -27,7 +41,7 @@ impl Supervisor {
         }
     }
 
-    /// For a worker that takes the place of one with the lease in the midst of a change of the nodes: the others may not have the new file yet.
+    /// For a tenure that takes the place of one with the lease in the midst of a change of the nodes: the others may not have the new file yet.
     pub(super) fn voters_of_lease(&self, now: Instant) -> Option<Voters> {
         let holds = self.role == Role::Primary && self.lease_until.is_some_and(|until| now < until);
         let is_changing =
@@ -43,7 +57,7 @@ impl Supervisor {
         }
     }
 
-    /// The worker hears of the nodes of the file as soon as the voter of this node may go by them.
+    /// The tenure hears of the nodes of the file as soon as the voter of this node may go by them.
     pub(super) fn mind_voters_of_before(&mut self, cx: &mut Context<'_>) {
         let Some(voter) = self.peers.voter().filter(|_| self.report.is_some()) else { return };
         if self.next.voters.take_if(|before| voter.unproven().is_none() || voter.voters() != before).is_some() {

@@ -1,7 +1,12 @@
-//! The worker that was started last: made anew with each, so that nothing of the one before is left over.
+//! The guardian that was started last, with its tenure: made anew with each, so that nothing of the one before is left over.
 
+use alloc::boxed::Box;
+use alloc::vec::Vec;
+
+use super::calm::Calm;
 use super::watchdog::Watch;
 use crate::started::Started;
+use crate::tenure::{Action, Input, Tenure};
 use crate::time::Instant;
 
 #[derive(Debug, Default)]
@@ -12,41 +17,31 @@ pub(super) struct Latest {
     pub(super) acts_as_primary: bool,
     /// It has a process. Until then it waits for others of this node to begin.
     pub(super) is_started: bool,
-    /// It has said that it waits for the worker of the daemon before.
-    pub(super) awaits: bool,
     /// The node has so many resources that it may be late for their sake.
     pub(super) is_one_of_many: bool,
     /// It is being heard out: it is killed unless a word of it is on its way.
     pub(super) is_doubted: bool,
     /// It is being killed: it takes a while to be gone.
     pub(super) is_killed: bool,
-    /// When it was heard of last, or began to be expected to speak.
-    pub(super) heard: Instant,
-    /// When it has given a sign of life, last: being asked for one is none.
-    pub(super) spoke: Instant,
-    /// When a primary's worker is replaced unless it reports before, by the settings that were in force when it reported last: those are the ones of its
-    /// lease.
-    pub(super) replace_at: Instant,
+    /// Its silence does not count before then.
+    pub(super) excused_until: Instant,
+    /// It is not replaced before then.
+    pub(super) spared_until: Instant,
+    /// The hardware resets the host unless it passes on each renewal.
+    pub(super) must_promise: bool,
     pub(super) told_stuck: bool,
     /// Watchdog: the silence of primaries, and the complaints of it.
     pub(super) watch: Watch,
-    pub(super) rests: Rests,
-}
-
-/// What is expected of a worker that may rest.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum Rests {
-    /// It does not: it speaks by itself.
-    #[default]
-    No,
-    /// Nothing.
-    Sleeps,
-    /// That it says that it is alive.
-    Asked,
+    pub(super) tenure: Option<Box<Tenure>>,
+    /// What that is to hear in this turn, what it has wanted at its beginning, and since when.
+    pub(super) inbox: Vec<Input>,
+    pub(super) undone: Vec<Action>,
+    pub(super) told_at: Option<Instant>,
+    pub(super) calm: Option<Box<Calm>>,
 }
 
 impl Latest {
     pub(super) fn new(now: Instant, runs: Started, acts_as_primary: bool) -> Self {
-        Self { began: now, runs, acts_as_primary, heard: now, spoke: now, replace_at: now, ..Self::default() }
+        Self { began: now, runs, acts_as_primary, ..Self::default() }
     }
 }

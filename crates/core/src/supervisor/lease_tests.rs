@@ -5,15 +5,17 @@ use crate::daemon::{Daemon, PeerProtocol};
 use crate::event::GiveUp;
 use crate::lease::Grant;
 use crate::lease::{Ask, GivenBack, Kind, Release, Terms};
-use crate::succession::{Found, Waiting};
+use crate::succession::Found;
+use crate::tenure::Farewell;
+use crate::tenure::Finding;
+use crate::tenure::Order;
 use crate::testing::lease::lease_config;
+use crate::testing::lease::waiting;
 use crate::testing::supervised::{held, of};
 use crate::testing::{DaemonBench, RESOURCE, ms, s};
 use crate::time::Duration;
 use crate::types::State;
 use crate::wire::peer::Said;
-use crate::worker::Farewell;
-use crate::worker::ToDaemon;
 use alloc::string::ToString;
 use alloc::vec::Vec;
 
@@ -146,7 +148,7 @@ fn a_secondary_whose_worker_has_won_is_primary_with_that_lease() {
     let mut bench = of(Role::Secondary, "", "");
     let grant = Grant { epoch: 5, until: bench.now + s(3), terms: TERMS };
     let id = bench.worker();
-    bench.give(crate::daemon::Input::Worker(id, ToDaemon::Won(grant)));
+    bench.give(crate::daemon::Input::Worker(id, Finding::Won(grant)));
     assert_eq!(bench.role(), Role::Primary);
     assert!(matches!(&bench.orders()[..], [Order::End { hurry: true, .. }]));
     bench.worker_ends();
@@ -161,7 +163,7 @@ fn a_secondary_that_hears_a_primary_again_gives_back_what_it_has_won() {
     bench.take();
     let grant = Grant { epoch: 5, until: bench.now + s(3), terms: TERMS };
     let id = bench.worker();
-    bench.give(crate::daemon::Input::Worker(id, ToDaemon::Won(grant)));
+    bench.give(crate::daemon::Input::Worker(id, Finding::Won(grant)));
     assert_eq!(bench.role(), Role::Secondary);
     assert_eq!(bench.orders(), [Order::StandDown]);
 }
@@ -172,9 +174,9 @@ fn a_lease_that_was_won_and_given_back_is_not_handed_to_the_next_worker() {
     let mut bench = of(Role::Secondary, "", "");
     let grant = Grant { epoch: 5, until: bench.now + s(3), terms: TERMS };
     let id = bench.worker();
-    bench.give(crate::daemon::Input::Worker(id, ToDaemon::Won(grant)));
+    bench.give(crate::daemon::Input::Worker(id, Finding::Won(grant)));
     let release = Release { node: "a".to_string(), epoch: 5, successor: None, reserve: s(2), was_held: true };
-    bench.give(crate::daemon::Input::Worker(id, ToDaemon::Release(release)));
+    bench.give(crate::daemon::Input::Worker(id, Finding::Release(release)));
     bench.worker_ends();
     let (_, assignment) = bench.started().pop().unwrap();
     assert_eq!((assignment.role, assignment.lease.unwrap().grant), (Role::Primary, None));
@@ -214,7 +216,7 @@ fn force_is_told_and_reaches_the_worker_in_every_role() {
 fn the_word_of_an_operator_holds_when_a_reload_brings_another_script() {
     let mut bench = of(Role::Primary, "", "");
     bench.worker_begins();
-    bench.reports(State::Run, Some(crate::worker::LeaseReport { is_forced: true, ..Default::default() }));
+    bench.reports(State::Run, Some(crate::tenure::LeaseReport { is_forced: true, ..Default::default() }));
     let mut config = lease_config(&["b", "c"], "", "");
     config.resources[0].exec = crate::testing::assignment(Role::Primary, "exec /other").resource.exec;
     bench.reload(config);
@@ -259,7 +261,7 @@ fn a_node_that_the_file_makes_a_witness_is_one_and_so_the_other_way_round() {
 fn the_worker_gets_the_verdict_of_the_voter_here_when_it_is_on_disk() {
     let mut bench = of(Role::Primary, "", "");
     let id = bench.worker();
-    bench.give(crate::daemon::Input::Worker(id, ToDaemon::Ask(DaemonBench::ask_of("a", Kind::Vote, 3))));
+    bench.give(crate::daemon::Input::Worker(id, Finding::Ask(DaemonBench::ask_of("a", Kind::Vote, 3))));
     assert!(bench.orders().is_empty());
     let (record, _) = bench.records().pop().unwrap();
     bench.recorded(record, Ok(()));
@@ -268,7 +270,7 @@ fn the_worker_gets_the_verdict_of_the_voter_here_when_it_is_on_disk() {
     );
     bench.take();
     let free = Release { node: "a".to_string(), epoch: 3, successor: None, reserve: s(2), was_held: true };
-    bench.give(crate::daemon::Input::Worker(id, ToDaemon::Release(free)));
+    bench.give(crate::daemon::Input::Worker(id, Finding::Release(free)));
     assert_eq!(bench.records().last().unwrap().1.hold, Duration::ZERO);
 }
 
@@ -358,8 +360,7 @@ fn a_primary_that_the_file_makes_a_witness_asks_to_be_moved_also_after_a_restart
     reloaded.reload(config());
     assert!(reloaded.told().iter().any(|event| event.to_string().contains("Stays here until hastmonctl switchover")));
     let mut restarted = of(Role::Primary, "", "");
-    let (until, budget, program) = (restarted.now + s(3), TERMS.budget, "/r".to_string());
-    let waiting = Waiting { until, is_forced: false, budget, program, counts: Default::default() };
+    let waiting = waiting(restarted.now + s(3), "/r", false);
     let found = Found { waiting: [(RESOURCE.to_string(), waiting)].into(), ..Found::default() };
     (restarted.daemon, restarted.actions) = Daemon::with_found(restarted.now, config(), PeerProtocol::Lease, 1, found);
     for mut bench in [reloaded, restarted] {

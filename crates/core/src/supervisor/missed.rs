@@ -24,7 +24,7 @@ impl Missed {
 }
 
 impl Supervisor {
-    /// The worker has told whom it does not reach.
+    /// The tenure has told whom it does not reach.
     pub(super) fn note_missed(&mut self, now: Instant) {
         // In a pause nodes are stopped on purpose.
         let minds = self.role == Role::Primary && !self.is_paused() && !self.leaving;

@@ -1,17 +1,20 @@
-//! What the next worker is told of the lease: what was won or ordered for it, and what the workers before it have heard. Decides nothing.
+//! What the next tenure is told of the lease: what was won or ordered for it, and what the tenures before it have heard. Decides nothing.
 
 use alloc::string::String;
 
 use crate::config::Resource;
+use crate::guardian::words::Is;
 use crate::lease::counts::Counts;
 use crate::lease::{Ask, Budget, Grant, Voters};
 use crate::pair::is_pair;
-use crate::worker::report::LeaseReport;
+use crate::tenure::report::LeaseReport;
 
 #[derive(Debug, Default)]
 pub(super) struct Next {
     /// A lease that was won for it.
     pub(super) grant: Option<Grant>,
+    /// Its guardian is there already, and is doing this.
+    pub(super) adopted: Option<Is>,
     /// The end of the lease that was held last, as the voters were promised.
     pub(super) promised: Option<Budget>,
     /// This node has had the lease since it is primary.
@@ -22,7 +25,7 @@ pub(super) struct Next {
     pub(super) stood_for: Option<String>,
     /// The voters by which the primary holds its lease, while those of the file may not come into force (`inherited.rs`).
     pub(super) voters: Option<Voters>,
-    /// The highest epoch that the workers have heard of.
+    /// The highest epoch that the tenures have heard of.
     pub(super) highest: u64,
     /// Which voters the other nodes count.
     pub(super) counts: Counts,

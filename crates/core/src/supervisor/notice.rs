@@ -1,16 +1,16 @@
 //! The end of a primary, noticed by this node itself. With the lease nobody has to complain of it: a secondary stands when it has heard no primary
-//! for the silence limit and its own vote is free, or when the lease was given back. Whether a majority has free votes is known to its worker,
-//! which asks for none before that (worker/members/free.rs).
+//! for the silence limit and its own vote is free, or when the lease was given back. Whether a majority has free votes is known to its tenure,
+//! which asks for none before that (tenure/members/free.rs).
 
 use alloc::string::String;
 
 use super::{Context, Supervisor};
 use crate::event::{Event, RoleReason, StaysSecondary};
 use crate::pair::is_fenced_pair;
+use crate::tenure::report::LeaseReport;
 use crate::time::{Duration, Instant};
 use crate::timing;
 use crate::types::Role;
-use crate::worker::report::LeaseReport;
 
 /// Hosts that are started together, by hand or by their power, are up within this time.
 const STARTS_WITHIN: Duration = Duration::from_secs(10);
@@ -59,7 +59,7 @@ impl Notice {
         *self = Self { since: now, ..Self::default() };
     }
 
-    /// It has a worker, who asks the others: until then it could not hear that one of them is about to start the resource.
+    /// It has a tenure, who asks the others: until then it could not hear that one of them is about to start the resource.
     pub(super) fn listen(&mut self, now: Instant) {
         if !self.has_heard {
             self.since = self.since.max(now);
@@ -71,7 +71,7 @@ impl Notice {
         *self = Self { since: now, has_heard: true, ..Self::default() };
     }
 
-    /// What other nodes have answered to the worker. One may say that it is primary and runs the resource: among originals (`--legacy-peers`) it is
+    /// What other nodes have answered to the tenure. One may say that it is primary and runs the resource: among originals (`--legacy-peers`) it is
     /// heard in no other way.
     pub(super) fn on_report(&mut self, lease: &LeaseReport) {
         let runs = lease
@@ -108,7 +108,7 @@ impl Supervisor {
     /// Takes over when nobody else is primary.
     pub(super) fn mind_silence(&mut self, cx: &mut Context<'_>) {
         self.notice.look_at = None;
-        // Orders are for a worker that has begun.
+        // Orders are for a tenure that has begun.
         if !self.notices() || !self.latest.is_started || self.running().is_none() {
             return;
         }

@@ -6,6 +6,9 @@ use crate::event::GiveUp;
 use crate::fitness::Unfit;
 use crate::lease::Kind;
 use crate::lease::Release;
+use crate::tenure::Farewell;
+use crate::tenure::LeaseReport;
+use crate::tenure::Order;
 use crate::testing::{DaemonBench, RESOURCE, ms, s};
 use crate::time::Duration;
 use crate::timing;
@@ -13,8 +16,6 @@ use crate::types::State;
 use crate::wire::peer::Hello;
 use crate::wire::peer::Said;
 use crate::wire::request::Request;
-use crate::worker::Farewell;
-use crate::worker::LeaseReport;
 use alloc::string::ToString;
 use alloc::vec::Vec;
 

@@ -5,10 +5,11 @@ use alloc::string::ToString;
 use super::{Context, Supervisor};
 use crate::event::RoleReason;
 use crate::originals::primaries::{Call, Originals};
+use crate::tenure::order::Order;
+use crate::tenure::session::SessionId;
 use crate::time::Instant;
 use crate::types::Role;
 use crate::wire::session::Refusal;
-use crate::worker::ids::LinkId;
 
 impl Supervisor {
     /// Whether this resource runs without the lease.
@@ -53,9 +54,9 @@ impl Supervisor {
         waiting.into_iter().flatten().for_each(|(call, priority)| self.on_handshake(cx, call, priority));
     }
 
-    /// The connection from the primary is gone: this one, or any with the end of the worker.
-    pub(super) fn on_primary_gone(&mut self, now: Instant, link: Option<LinkId>) {
-        // A primary may still run whose connection was ended here, with a worker.
+    /// The connection from the primary is gone: this one, or any with the end of the guardian.
+    pub(super) fn on_primary_gone(&mut self, now: Instant, link: Option<SessionId>) {
+        // A primary may still run whose connection was ended here, with a guardian.
         let is_lost = link.is_some() && self.running().is_some();
         let Some(originals) = &mut self.originals else { return };
         if let Some((_, remote)) = originals.served.take_if(|(served, _)| link.is_none_or(|link| link == *served)) {
@@ -68,8 +69,8 @@ impl Supervisor {
 
     /// Somebody on the network asks for the state.
     pub(crate) fn on_polled(&mut self, cx: &mut Context<'_>) {
-        if let (Role::Primary, Some(id), Some(originals)) = (self.role, self.running(), &mut self.originals) {
-            originals.on_polled(cx, &self.settings, id);
+        if self.role == Role::Primary && self.is_legacy() {
+            self.order(cx, Order::Polled);
         }
     }
 }

@@ -11,13 +11,13 @@ use crate::lease::record::{NotFound, Record};
 use crate::lease::voter::Voter;
 use crate::lease::{Ask, Refusal as NoVote, Release, Verdict, Voters};
 use crate::supervisor::peers::{Asker, Here, News, Peers};
+use crate::tenure::order::Order;
 use crate::time::Instant;
 use crate::types::{Role, State};
 use crate::wire::peer::{Hello, Said};
-use crate::worker::order::Order;
 
 impl Supervisor {
-    /// Whether a trunk may be opened from there for this resource.
+    /// Whether that node may ask about this resource.
     pub(crate) fn may_greet(&self, node: &str) -> Result<(), String> {
         if self.leaving {
             return Err(self.why_leaving().to_string());
@@ -86,7 +86,7 @@ impl Supervisor {
     }
 
     pub(crate) fn on_record_found(&mut self, cx: &mut Context<'_>, found: Result<Option<Record>, NotFound>) {
-        // This node voted for itself, and the vote was not kept: its daemon and its worker may both have been killed while the resource ran.
+        // This node voted for itself, and the vote was not kept: its daemon and its tenure may both have been killed while the resource ran.
         let may_run = |record: &Record| record.holder == self.peers.me() && !record.kept && !record.hold.is_zero();
         // A primary that has waited for this daemon has told until when its lease runs, or that it runs by the word of an operator.
         let has_waited = matches!(self.since, Some((_, RoleReason::RunsOn)));
@@ -107,6 +107,7 @@ impl Supervisor {
     pub(crate) fn on_recorded(&mut self, cx: &mut Context<'_>, id: u64, result: Result<(), String>) {
         let here = self.here();
         self.peers.on_recorded(cx, &self.settings, id, result, here);
+        self.pass_verdicts(cx);
     }
 
     pub(crate) fn on_hello(
@@ -144,6 +145,10 @@ impl Supervisor {
             let here = self.here();
             self.peers.refuse(cx, conn, &self.settings, *seq, verdict, here);
             return;
+        }
+        if !self.peers.is_proven(conn) {
+            // It may be missed here, and is called back.
+            self.wake(cx, None);
         }
         let unfit = standby::unfit(cx.now, self);
         self.peers.set_unfit(unfit);
@@ -221,20 +226,27 @@ impl Supervisor {
         self.order(cx, Order::ServedBy(self.peers.address(conn).map(ToString::to_string)));
     }
 
-    /// The worker asks for the vote of this node.
+    /// The tenure asks for the vote of this node.
     pub(crate) fn on_asked(&mut self, cx: &mut Context<'_>, id: WorkerId, ask: &Ask) {
-        if self.worker() == Some(id) {
-            self.on_word(cx);
-        }
         let here = self.here();
         self.peers.on_ask(cx, &self.settings, Asker::Worker(id), ask, here);
+        self.pass_verdicts(cx);
     }
 
-    /// The worker gives the vote of this node back.
+    /// A verdict may have waited for the disk, and its tenure be over.
+    fn pass_verdicts(&mut self, cx: &mut Context<'_>) {
+        for (id, verdict) in core::mem::take(&mut self.peers.own_verdicts) {
+            if self.worker() == Some(id) {
+                self.order_anyway(cx, Order::Verdict(verdict));
+            }
+        }
+    }
+
+    /// The tenure gives the vote of this node back.
     pub(crate) fn on_release_here(&mut self, cx: &mut Context<'_>, release: &Release) {
         if release.was_held || self.runs_for_ever() {
             self.lease_until = None;
-            // It had won, and was told of another primary before it heard that its victory counts: the next worker must win anew.
+            // It had won, and was told of another primary before it heard that its victory counts: the next tenure must win anew.
             self.next.grant.take_if(|grant| grant.epoch <= release.epoch);
         }
         self.peers.on_release(cx, &self.settings, release);

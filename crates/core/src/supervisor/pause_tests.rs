@@ -6,17 +6,18 @@ use crate::event::Event;
 use crate::lease::record::Record;
 use crate::lease::{FOR_EVER, Voters};
 use crate::pause::{Pause, PauseRecord, Paused};
-use crate::succession::{Found, Waiting};
+use crate::succession::Found;
 use crate::supervisor::WorkerExit;
+use crate::tenure::finding::Finding;
+use crate::tenure::{LeaseReport, Order};
 use crate::testing::lease::lease_config;
+use crate::testing::lease::waiting;
 use crate::testing::{DaemonBench, RESOURCE, ms, s};
 use crate::time::{Duration, Instant};
 use crate::types::{Role, State};
 use crate::wire::peer::Said;
 use crate::wire::reply::{Entry, PauseReply, Reply, RoleReply, SwitchoverReply};
 use crate::wire::request::Request;
-use crate::worker::to_daemon::ToDaemon;
-use crate::worker::{LeaseReport, Order};
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
@@ -62,7 +63,7 @@ fn a_resource_that_has_left_the_configuration_comes_back_without_its_pause() {
     config.resources[0].name = "other".to_string();
     let id = bench.worker();
     bench.reload(config);
-    bench.give(Input::WorkerExited(id, WorkerExit::Farewell(crate::worker::Farewell::AsOrdered)));
+    bench.give(Input::WorkerExited(id, WorkerExit::Farewell(crate::tenure::Farewell::AsOrdered)));
     let (_, last) = written(&bench).pop().unwrap();
     assert_eq!((last.pause, last.role, last.kept), (Pause::default(), Role::Init, false));
 }
@@ -322,7 +323,7 @@ fn the_highest_version_holds_wherever_it_comes_from() {
     assert_eq!(bench.orders(), [Order::Pause(pause_of(2, "b", false, None))]);
     assert!(bench.told().contains(&Event::Resumed { node: "b".to_string() }));
     let id = bench.worker();
-    bench.give(Input::Worker(id, ToDaemon::PauseHeard(pause_of(3, "c", true, None))));
+    bench.give(Input::Worker(id, Finding::PauseHeard(pause_of(3, "c", true, None))));
     assert!(bench.told().iter().any(|event| matches!(event, Event::Paused(pause) if pause.node == "c")));
     assert_eq!(written(&bench).pop().unwrap().1.pause.version, 3);
 }
@@ -478,13 +479,7 @@ fn what_an_operator_has_forced_runs_on_under_the_next_daemon() {
     for is_forced in [false, true] {
         let config = lease_config(&["b", "c"], "", "");
         let mut bench = DaemonBench::without_record(config.clone());
-        let waiting = Waiting {
-            until: bench.now + s(3),
-            is_forced,
-            budget: crate::lease::Budget { span: s(1), kills: false },
-            program: "/r".to_string(),
-            counts: Default::default(),
-        };
+        let waiting = waiting(bench.now + s(3), "/r", is_forced);
         let found = Found { waiting: [(RESOURCE.to_string(), waiting)].into(), ..Found::default() };
         (bench.daemon, bench.actions) = Daemon::with_found(bench.now, config, PeerProtocol::Lease, 1, found);
         let voters = Voters::new(["a", "b", "c"].map(String::from));
@@ -499,13 +494,7 @@ fn what_an_operator_has_forced_runs_on_under_the_next_daemon() {
 fn a_script_that_was_changed_while_there_was_no_daemon_is_told_as_the_reason_of_the_restart() {
     for (program, is_told) in [("/r", false), ("/old", true)] {
         let until = Instant::from_nanos(0) + s(3600);
-        let waiting = Waiting {
-            until,
-            is_forced: false,
-            budget: crate::lease::Budget { span: s(1), kills: false },
-            program: program.to_string(),
-            counts: Default::default(),
-        };
+        let waiting = waiting(until, program, false);
         let found = Found { waiting: [(RESOURCE.to_string(), waiting)].into(), ..Found::default() };
         let config = lease_config(&["b", "c"], "", "exec /r");
         let (daemon, actions) = Daemon::with_found(Instant::from_nanos(0), config, PeerProtocol::Lease, 1, found);
@@ -591,7 +580,7 @@ fn what_has_left_the_configuration_while_it_was_paused_without_a_daemon_is_stopp
     let is_end = |action: &Action| matches!(action, Action::Order { id: to, order: Order::Leave { .. } } if *to == id);
     assert!(bench.actions.iter().any(is_end), "{:?}", bench.actions);
     bench.take();
-    bench.give(Input::WorkerExited(id, WorkerExit::Farewell(crate::worker::Farewell::AsOrdered)));
+    bench.give(Input::WorkerExited(id, WorkerExit::Farewell(crate::tenure::Farewell::AsOrdered)));
     assert_eq!(written(&bench).pop().unwrap().1.pause, Pause::default(), "it is not found again");
     assert_eq!(bench.daemon.resources().len(), 1);
     // An earlier version has not written down what runs.

@@ -11,10 +11,10 @@ use crate::lease::voter::Bound;
 use crate::lease::{FOR_EVER, Release};
 use crate::pair::is_fenced_pair;
 use crate::pause::{Flag, Pause, PauseRecord, Paused, TOO_LONG};
+use crate::tenure::order::Order;
 use crate::time::Instant;
 use crate::timing::terms;
 use crate::types::{Role, State};
-use crate::worker::order::Order;
 
 /// What is known of the pause on disk.
 #[derive(Debug, Default)]
@@ -103,13 +103,8 @@ impl Supervisor {
             self.complaints.clear();
         }
         self.record_pause(cx);
-        if let Some(id) = self.worker() {
-            cx.out.push(Action::Order { id, order: Order::Pause(pause) });
-        }
-        if !self.is_paused() && self.runs_as_before.take().is_some() {
-            self.event(cx, Event::Reconfigured { restart: true, after_pause: false });
-            self.exchange_program(cx);
-        }
+        self.order_anyway(cx, Order::Pause(pause));
+        self.exchange_unless_paused(cx);
     }
 
     /// What must be known after a restart is written when it has changed: the pause, and while it lasts the role, and whether what runs may go on.

@@ -1,4 +1,4 @@
-//! The nodes that are connected to this node's main daemon for one resource, by protocol 1; and the vote of this node, which they ask for.
+//! The nodes that are connected to this node for one resource, by protocol 1; and the vote of this node, which they ask for.
 //!
 //! Decides what each is answered. What follows for the role of this node is decided by the [`Supervisor`](crate::supervisor).
 
@@ -92,6 +92,8 @@ pub(crate) struct Peers {
     /// Boxed: there are a few of them, and a map sets room aside for eleven.
     sessions: BTreeMap<ConnId, Box<Peer>>,
     owed: Vec<Owed>,
+    /// For the tenures of this node.
+    pub(super) own_verdicts: Vec<(WorkerId, Verdict)>,
     /// Records on their way to the disk, by their numbers.
     writing: Vec<(u64, Record)>,
     /// It is not looked for before this resource has ended here, which this one may be by a new name.
@@ -219,7 +221,7 @@ impl Peers {
         self.is_leaving = is_leaving;
     }
 
-    /// `highest`: the highest epoch that the worker has heard of.
+    /// `highest`: the highest epoch that the tenure has heard of.
     pub(crate) fn reconfigure(&mut self, now: Instant, before: &Resource, settings: &Resource, highest: u64) {
         if let Some(voter) = &mut self.voter {
             voter.note_epoch(highest);
@@ -268,6 +270,7 @@ impl Peers {
             priority: hello.priority,
             life: hello.life,
             since: cx.now,
+            number: self.connected().map(|peer| peer.number + 1).max().unwrap_or_default(),
             heard: cx.now,
             is_proven: false,
             state: State::Unknown,
@@ -357,7 +360,7 @@ impl Peers {
             }
             Said::Complaint { released } => News::Complaint { node, released },
             Said::Release(release) => {
-                // That is over: a main daemon that repeats it is late.
+                // That is over: a repetition of it is late.
                 peer.said = None;
                 peer.has_released = release.was_held;
                 self.released(cx, settings, &release)
@@ -403,7 +406,7 @@ impl Peers {
         if release.was_held { News::Released { to_us, reserve } } else { News::Nothing }
     }
 
-    /// The main daemon of a node repeats the last beat of a worker that rests: what that was. The answer is for [`is_same`](Self::is_same).
+    /// A node says its last beat again: what that was. The answer is for [`is_same`](Self::is_same).
     pub(crate) fn repeat(&mut self, conn: ConnId) -> Option<Said> {
         let peer = self.sessions.get_mut(&conn).filter(|peer| peer.is_proven && peer.no_fetch.is_none())?;
         let said = peer.said.clone()?;
@@ -450,10 +453,11 @@ impl Peers {
         }
     }
 
-    /// What an earlier worker of a node has said, and arrives late, must not be taken for what its worker says now: the release of a lease that
+    /// What an earlier tenure of a node has said, and arrives late, must not be taken for what its tenure says now: the release of a lease that
     /// is over would give back the vote for the one that runs.
     fn close_older(&mut self, cx: &mut Context<'_>, conn: ConnId, node: &str) {
-        let older = self.sessions.range(..conn).filter(|(_, peer)| peer.node == node);
+        let number = self.sessions.get(&conn).map_or(0, |peer| peer.number);
+        let older = self.sessions.iter().filter(|(_, peer)| peer.node == node && peer.number < number);
         let older: Vec<ConnId> = older.filter(|_| !is_off(Rule::CloseOlder)).map(|(older, _)| *older).collect();
         for older in older {
             self.sessions.remove(&older);
@@ -487,7 +491,6 @@ impl Peers {
             in_force: self.voter.as_ref().map_or(0, Voter::in_force),
             no_fetch: None,
             misses: Some(self.fence.missed(now, settings)),
-            session: None,
             unfit: self.unfit.clone(),
         }
     }
@@ -505,8 +508,7 @@ impl Peers {
         let heard = Heard { no_fetch, ..self.heard(cx.now, settings, seq, verdict, here) };
         let Some(peer) = self.sessions.get_mut(&conn) else { return };
         if peer.repeats == Repeats::No {
-            let session = peer.answered.is_none().then(|| cx.common.number_of(conn));
-            let message = Heard { session, ..heard.clone() }.encode();
+            let message = heard.encode();
             peer.answered = Some(heard);
             cx.out.push(Action::Tell { conn, message });
         } else if peer.answered.as_ref().is_some_and(|answered| answered.is_repeated_by(&heard)) {

@@ -1,4 +1,4 @@
-//! The process of the worker: decides which one begins, what it is told first, and how it is told to end. Its silence is minded in `liveness.rs`,
+//! The process of the guardian: decides which one begins, what it is told first, and how it is told to end. Its silence is minded in `liveness.rs`,
 //! what follows from its end in `ends.rs`.
 
 use alloc::borrow::Cow;
@@ -7,26 +7,24 @@ use alloc::string::{String, ToString};
 
 use super::{Context, Latest, Process, Supervisor};
 use crate::config::Resource;
-use crate::daemon::action::Action;
 use crate::daemon::ids::WorkerId;
 use crate::event::Event;
-use crate::guardian::{LAST_STOP_PAUSE, LAST_STOP_TRIES};
+use crate::guardian::runner::{LAST_STOP_PAUSE, LAST_STOP_TRIES};
 use crate::hooks::{KILL_GRACE, TERM_GRACE};
 use crate::lease::Unasked;
-use crate::names::Names;
 use crate::started::Started;
+use crate::tenure::assignment::{Assignment, LeasePart};
+use crate::tenure::order::Order;
 use crate::time::{Duration, Instant, Told};
 use crate::types::Role;
-use crate::worker::assignment::{Assignment, LeasePart};
-use crate::worker::order::Order;
 
-/// At the end of the daemon, workers that are started to stop what a killed worker has left: after so many, somebody must look.
+/// At the end of the daemon, guardians that are started to stop what a killed guardian has left: after so many, somebody must look.
 pub const MAX_LAST_WORKERS: u32 = 3;
-/// Spreads the numbers of workers over all bits: 2^64 divided by the golden ratio.
+/// Spreads the numbers of guardians over all bits: 2^64 divided by the golden ratio.
 const SEED_STEP: u64 = 0x9e37_79b9_7f4a_7c15;
 
 impl Supervisor {
-    /// What is under way with the worker, when it is not simply running; in words.
+    /// What is under way with the guardian, when it is not simply running; in words.
     pub(crate) fn worker_is(&self, now: Instant) -> Option<String> {
         match &self.worker {
             Process::None if self.role == Role::Init => None,
@@ -36,9 +34,6 @@ impl Supervisor {
             Process::Pausing(until) => {
                 let why = self.ends.not_started.as_ref().map_or(String::new(), |why| alloc::format!(" ({why})"));
                 Some(alloc::format!("the worker is started in {}{why}", Told(until.since(now))))
-            }
-            Process::Running(_) if self.awaits_worker() => {
-                Some("the worker from before the restart is busy with a call of the script".to_string())
             }
             Process::Running(_) if self.role != Role::Init && self.report.is_none() => {
                 Some("the worker has just been started and has not reported".to_string())
@@ -50,12 +45,7 @@ impl Supervisor {
         }
     }
 
-    /// The worker of the daemon before still has the resource, and its lease.
-    pub(crate) const fn awaits_worker(&self) -> bool {
-        self.latest.awaits && self.report.is_none() && self.worker().is_some()
-    }
-
-    /// Starts a worker where there was none. For a primary the operator waits, or those who use the resource.
+    /// Starts a guardian where there was none. For a primary the operator waits, or those who use the resource.
     pub(super) fn start_in_turn(&mut self, cx: &mut Context<'_>) {
         let at = match self.role {
             Role::Secondary | Role::Watchdog => cx.common.pace.turn(cx.now),
@@ -68,33 +58,30 @@ impl Supervisor {
         }
     }
 
-    /// The worker has a process now; what is expected of it is expected from now on.
+    /// The guardian has a process now; what is expected of it is expected from now on.
     pub(crate) fn on_worker_started(&mut self, now: Instant) {
         self.latest.is_started = true;
         self.notice.listen(now);
-        self.note_alive(now);
+        self.latest.excused_until = now;
         let ends_by = self.ends_by(now);
         if let Process::Ending { kill_at: Some(kill_at), .. } = &mut self.worker {
             *kill_at = ends_by;
         }
     }
 
-    /// When the worker is killed that begins to end now.
+    /// When the guardian is killed that begins to end now.
     fn ends_by(&self, now: Instant) -> Instant {
         now + end_budget(&self.latest.runs.settings(&self.settings))
     }
 
-    /// The settings with the limits that the worker goes by: it may have a script of before.
+    /// The settings with the limits that the guardian goes by: it may have a script of before.
     pub(crate) fn script_settings(&self) -> Cow<'_, Resource> {
         self.worker().map_or(Cow::Borrowed(&self.settings), |_| self.latest.runs.settings(&self.settings))
     }
 
-    /// Among originals a worker needs to know whether there are friends, not who they are: its assignment has to fit into one packet.
+    /// The settings with the script and the voters that are in force.
     pub(super) fn settings_for_worker(&self) -> Box<Resource> {
         let mut settings = Box::new(self.started().settings(&self.settings).into_owned());
-        if self.is_legacy() {
-            settings.friends.truncate(1);
-        }
         if let Some(before) = &self.next.voters {
             settings.nodes = before.iter().map(ToString::to_string).collect();
         }
@@ -114,7 +101,7 @@ impl Supervisor {
         }
     }
 
-    /// Starts the worker of the role that this node has.
+    /// Starts the guardian of the role that this node has.
     fn run_worker(&mut self, cx: &mut Context<'_>) {
         let role = self.role;
         let changed_from = (self.told != role).then_some(self.told);
@@ -122,7 +109,6 @@ impl Supervisor {
         let id = WorkerId(cx.new_id());
         self.worker = Process::Running(id);
         self.latest = Latest::new(cx.now, self.started(), role == Role::Primary);
-        self.note_alive(cx.now);
         let voters_before = self.voters_of_lease(cx.now);
         let stood_for = self.next.stood_for.as_deref().filter(|_| role == Role::Primary);
         let is_unsure = |node: &&str| self.peers.fence.turned_off() == Some(node) && self.unsure_partner().is_some();
@@ -140,12 +126,10 @@ impl Supervisor {
             unasked: off.or_else(|| stood_for.map(|node| Unasked::Keeps(node.to_string()))),
             counts: self.next.counts.clone(),
             highest: self.next.highest,
-            ..LeasePart::default()
         });
         let replaces =
             self.originals.as_ref().filter(|_| role == Role::Primary).and_then(|originals| originals.lost.clone());
         let (resource, in_haste) = (self.settings_for_worker(), lease.is_some());
-        let names = cx.common.names.of(resource.addresses());
         let node = self.peers.me().to_string();
         let is_one_of_many = cx.common.has_many();
         self.latest.is_one_of_many = is_one_of_many;
@@ -159,12 +143,12 @@ impl Supervisor {
             in_haste,
             is_again: false,
             is_one_of_many,
-            names,
+            adopted: self.next.adopted.take(),
         };
-        cx.out.push(Action::StartWorker { id, assignment: Box::new(assignment) });
+        self.begin_tenure(cx, id, assignment);
     }
 
-    /// What a worker has left running would not be found by the worker that comes next, if any does. A secondary that is told to leave
+    /// What a guardian has left running would not be found by the guardian that comes next, if any does. A secondary that is told to leave
     /// stops it, and does nothing else.
     pub(super) fn start_last_worker(&mut self, cx: &mut Context<'_>, left: Started) {
         if self.leaving && self.ends.last_workers >= MAX_LAST_WORKERS {
@@ -177,9 +161,7 @@ impl Supervisor {
         self.latest = Latest::new(cx.now, left.clone(), false);
         self.told_before = self.told;
         let id = WorkerId(cx.new_id());
-        let mut resource = Box::new(left.settings(&self.settings).into_owned());
-        // It calls nobody, and its assignment has to fit into one packet.
-        resource.friends.truncate(1);
+        let resource = Box::new(left.settings(&self.settings).into_owned());
         let assignment = Assignment {
             node: self.peers.me().to_string(),
             resource,
@@ -190,37 +172,36 @@ impl Supervisor {
             in_haste: !self.is_legacy(),
             is_again: self.ends.stops_in_vain > 0,
             is_one_of_many: false,
-            // It calls nobody.
-            names: Names::default(),
+            adopted: None,
         };
-        cx.out.push(Action::StartWorker { id, assignment: Box::new(assignment) });
+        self.begin_tenure(cx, id, assignment);
         let has_left = self.leaving && !self.comes_back;
         let more = if has_left { ", and the configuration has the resource no more" } else { "" };
         self.end_last_worker(cx, id, &alloc::format!("an earlier worker has left it running{more}"), false);
     }
 
-    /// Ends a worker that another one follows. `successor`: the node that alone may have the lease next.
+    /// Ends a guardian that another one follows. `successor`: the node that alone may have the lease next.
     pub(super) fn end_worker(&mut self, cx: &mut Context<'_>, reason: &str, successor: Option<String>) {
         if let Process::Running(id) = self.worker {
-            // The next worker waits for that.
+            // The next guardian waits for that.
             let hurry = successor.as_deref() == Some(self.peers.me());
             self.worker = Process::Ending { id, kill_at: Some(self.ends_by(cx.now)) };
-            cx.out.push(Action::Order { id, order: Order::End { reason: reason.to_string(), hurry, successor } });
+            self.order_anyway(cx, Order::End { reason: reason.to_string(), hurry, successor });
         }
     }
 
-    /// Ends a worker that nobody follows who would stop what it leaves running. `goes_on`: that may go on, because it is paused.
+    /// Ends a guardian that nobody follows who would stop what it leaves running. `goes_on`: that may go on, because it is paused.
     pub(super) fn end_last_worker(&mut self, cx: &mut Context<'_>, id: WorkerId, reason: &str, goes_on: bool) {
         let kill_at = match self.worker {
             Process::Ending { kill_at, .. } => kill_at,
             _ => Some(self.ends_by(cx.now)),
         };
         self.worker = Process::Ending { id, kill_at };
-        cx.out.push(Action::Order { id, order: Order::Leave { reason: reason.to_string(), goes_on } });
+        self.order_anyway(cx, Order::Leave { reason: reason.to_string(), goes_on });
     }
 }
 
-/// How long a worker may take to end: `stop` and the check of its work as often as it tries, then what the script is told.
+/// How long a guardian may take to end: `stop` and the check of its work as often as it tries, then what the script is told.
 pub(super) fn end_budget(settings: &Resource) -> Duration {
     let grace = TERM_GRACE + KILL_GRACE;
     let stop = settings.stop_timeout + settings.status_timeout + grace * 2 + LAST_STOP_PAUSE;

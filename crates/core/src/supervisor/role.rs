@@ -6,16 +6,18 @@ use super::context::Context;
 use super::turn::Turn;
 use super::{Process, Supervisor};
 use crate::config::Resource;
-use crate::daemon::action::Action;
 use crate::event::{Event, RoleReason};
+use crate::guardian::words::{Permit, Waiting};
+use crate::lease::Grant;
 use crate::lease::voter::Voter;
 use crate::lease::{FOR_EVER, Voters};
 use crate::pair::{is_pair, outgrows_pair};
 use crate::pause::{Flag, PauseRecord, TOO_LONG};
 use crate::started::Started;
-use crate::succession::{Earlier, Waiting};
+use crate::succession::Earlier;
+use crate::tenure::order::Order;
+use crate::timing::terms;
 use crate::types::{Role, State};
-use crate::worker::order::Order;
 
 impl Supervisor {
     /// Takes up what was known before the start: a pause, as long as it lasts, with the role of that time; and what runs, with the primary that waits, or
@@ -40,13 +42,13 @@ impl Supervisor {
             }
         }
         if let Some(waiting) = waiting {
-            return self.take_over_waiting(cx, &waiting);
+            return self.adopt(cx, waiting);
         }
         left.into_iter().for_each(|left| self.end_leftover(cx, left, role.0));
         self.give_role(cx, role.0, role.1);
     }
 
-    /// Stops what an earlier worker has left, unless the worker of this role finds it by itself.
+    /// Stops what an earlier guardian has left, unless the guardian of this role finds it by itself.
     fn end_leftover(&mut self, cx: &mut Context<'_>, left: Started, role: Role) {
         let looks = matches!(role, Role::Primary | Role::Secondary);
         if looks && left.exec == self.settings.exec {
@@ -66,26 +68,38 @@ impl Supervisor {
         self.lease_until.is_some() || matches!(self.since, Some((_, RoleReason::RunsOn)))
     }
 
-    /// The resource runs here already, and its worker makes way for the next one.
-    fn take_over_waiting(&mut self, cx: &mut Context<'_>, waiting: &Waiting) {
-        (self.next.force, self.next.promised) = (waiting.is_forced, Some(waiting.budget));
+    /// The resource runs here already: goes on with its guardian, and with its lease.
+    fn adopt(&mut self, cx: &mut Context<'_>, Waiting { permit, heritage, runs, is, .. }: Waiting) {
+        let Permit { epoch, until, budget } = permit;
+        (self.next.force, self.next.promised, self.next.adopted) = (heritage.is_forced, Some(budget), Some(is));
         // What was recorded of a pause may be over by now.
-        self.lease_until = waiting.lease();
+        self.lease_until = Some(until).filter(|_| !heritage.is_forced);
         (self.told, self.told_before) = (Role::Primary, Role::Primary);
-        self.count_as_before(cx.now, &waiting.counts);
-        if !waiting.runs(self.program()) {
-            // The worker before stops what that lease is for, however long it takes.
-            self.lease_until = None;
-            self.event(cx, Event::Reconfigured { restart: true, after_pause: false });
-        }
+        self.count_as_before(cx.now, &heritage);
+        self.runs_as_before = Some(runs).filter(|runs| runs.exec != self.settings.exec);
+        // Other voters or times take new votes, and a candidate gets those sooner than a holder.
+        let settings = self.settings_for_worker();
+        let terms = terms(&settings);
+        let is_same = heritage.terms == Some(terms) && Voters::new(heritage.voters) == Voters::of(&settings);
+        self.next.grant = epoch.filter(|_| is_same).map(|epoch| Grant { epoch, until, terms });
+        self.next.highest = epoch.unwrap_or_default();
         self.set_role(cx, Role::Primary, RoleReason::RunsOn);
         self.previous = Role::Secondary;
         self.is_to_follow_file = self.settings.role_on_start == Role::Watchdog;
         // It is on its way to nowhere.
         self.turn.end();
+        self.exchange_unless_paused(cx);
     }
 
-    /// Changes the role. The worker of the old role ends first.
+    /// What runs is of another script than the file has.
+    pub(super) fn exchange_unless_paused(&mut self, cx: &mut Context<'_>) {
+        if !self.is_paused() && self.runs_as_before.take().is_some() {
+            self.event(cx, Event::Reconfigured { restart: true, after_pause: false });
+            self.exchange_program(cx);
+        }
+    }
+
+    /// Changes the role. The guardian of the old role ends first.
     pub(crate) fn set_role(&mut self, cx: &mut Context<'_>, role: Role, reason: RoleReason) {
         if role == self.role || self.leaving {
             return;
@@ -108,7 +122,7 @@ impl Supervisor {
         }
         let successor = match &reason {
             RoleReason::YieldsTo { node, .. } => Some(node.clone()),
-            // The lease that was won is for the next worker.
+            // The lease that was won is for the next guardian.
             _ if reason.is_takeover() => Some(self.peers.me().to_string()),
             _ => None,
         };
@@ -148,7 +162,7 @@ impl Supervisor {
                 let voters = self.voters_in_force().map_or(0, Voters::len);
                 if comes_back && !self.is_legacy() && is_pair(self.settings.nodes.len()) && is_pair(voters) {
                     let highest = self.next.highest.max(self.peers.voter().map_or(0, Voter::highest));
-                    cx.out.push(Action::Order { id, order: Order::LastWord { highest } });
+                    self.order_anyway(cx, Order::LastWord { highest });
                 }
                 self.end_last_worker(cx, id, reason, goes_on);
             }
@@ -168,7 +182,7 @@ impl Supervisor {
             self.next.counts.tell(Voters::of(&settings).digest());
         }
         if core::mem::take(&mut self.leaving) {
-            // It had left the configuration, and its worker has not ended yet.
+            // It had left the configuration, and its guardian has not ended yet.
             self.peers.set_leaving(false);
             let role = settings.role_on_start;
             self.peers.reconfigure(cx.now, &self.settings, &settings, self.next.highest);
@@ -206,8 +220,6 @@ impl Supervisor {
         if self.follow_file(cx) {
             return;
         }
-        // It was silent by the settings before. Its lease ends when it ends: that is no sign of life.
-        self.latest.heard = cx.now;
         if restart && !self.is_paused() {
             self.exchange_program(cx);
         } else {
@@ -249,7 +261,7 @@ impl Supervisor {
         self.runs_as_before.is_some() && !self.is_paused()
     }
 
-    /// A worker has ended in order. What it could not stop stays in the care of the script that has started it: the new one would not find it.
+    /// A guardian has ended in order. What it could not stop stays in the care of the script that has started it: the new one would not find it.
     pub(super) fn mind_exchange(&mut self) {
         let state = self.report.as_ref().map(|report| report.state);
         let is_old = self.latest.runs.exec != self.settings.exec;

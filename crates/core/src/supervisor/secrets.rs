@@ -9,7 +9,7 @@ use alloc::string::{String, ToString};
 use super::{Context, Supervisor};
 use crate::config::{Resource, Theirs};
 use crate::daemon::ids::ConnId;
-use crate::worker::order::Order;
+use crate::tenure::order::Order;
 
 /// The other nodes that have not shown the secret of this one; what they have shown instead.
 #[derive(Debug, Default)]
@@ -65,9 +65,9 @@ impl Supervisor {
         new.former.take_if(|_| self.secrets.0.is_empty());
     }
 
-    /// A node has called, and proved to have the key; says whether the secret before is good no more.
-    pub(crate) fn on_proved(&mut self, cx: &mut Context<'_>, conn: ConnId, theirs: Theirs) -> bool {
-        let Some(node) = self.peers.node(conn) else { return false };
+    /// A node has called, and proved to have the key.
+    pub(crate) fn on_proved(&mut self, cx: &mut Context<'_>, conn: ConnId, theirs: Theirs) {
+        let Some(node) = self.peers.node(conn) else { return };
         match theirs {
             Theirs::Same => _ = self.secrets.0.remove(node),
             // One that has shown the new secret is done: somebody who has the old one alone may call in its name.
@@ -75,11 +75,10 @@ impl Supervisor {
             Theirs::Unknown => _ = self.secrets.0.insert(node.to_string(), Other::Unknown),
         }
         let former = self.settings.key.as_mut().and_then(|key| key.former.take_if(|_| self.secrets.0.is_empty()));
-        // Its worker calls the others again, and they learn that this node has the new one.
+        // Its tenure calls the others again, and they learn that this node has the new one.
         if former.is_some() {
             self.order(cx, Order::Reconfigure(self.settings_for_worker()));
         }
-        former.is_some()
     }
 
     /// Whether a node has shown to have another secret in its file than this one.

@@ -12,10 +12,10 @@ use crate::event::{GiveUp, RoleReason};
 use crate::fitness::{BROKEN_SCRIPT, NOT_READY, Unfit};
 use crate::lease::Refusal;
 use crate::pair::{is_fenced_pair, keeps_votes};
+use crate::tenure::report::LeaseReport;
 use crate::time::{Duration, Instant};
 use crate::timing;
 use crate::types::{Role, State};
-use crate::worker::report::LeaseReport;
 
 /// How the reason begins why a node holds off that could not start it.
 pub(crate) const STARTS_HAVE_FAILED: &str = "its starts have failed";
@@ -103,7 +103,7 @@ pub(crate) fn standby(now: Instant, supervisor: &Supervisor) -> Option<Standby> 
     if supervisor.stuck_for(now).is_some() {
         return Some(Standby::Cannot("its worker says nothing".to_string()));
     }
-    // Not those for which the worker before has given up: the script may be back.
+    // Not those for which the guardian before has given up: the script may be back.
     let mut latest = supervisor.report().into_iter().flat_map(|report| &report.failures);
     if let Some(failure) = latest.find(|failure| failure.outcome.shows_broken_script(failure.hook)) {
         return Some(Standby::Cannot(format!("{BROKEN_SCRIPT}: {failure}")));

@@ -6,18 +6,17 @@ use super::{Context, Process, Supervisor, WorkerExit, standby};
 use crate::daemon::action::Action;
 use crate::daemon::ids::ConnId;
 use crate::supervisor::switchover::Switchover;
+use crate::tenure::order::Order;
+use crate::tenure::report::Farewell;
 use crate::time::Instant;
 use crate::types::{Role, State};
 use crate::wire::reply::SwitchoverReply;
-use crate::worker::order::Order;
-use crate::worker::report::Farewell;
 
 impl Supervisor {
     /// An operator wants the resource on another node, or on this one; answered when it is there, or why it is not.
     pub(crate) fn switch_over(&mut self, cx: &mut Context<'_>, conn: ConnId, to: Option<String>) {
         let is_here = to.as_deref() == Some(self.peers.me());
-        let target = if is_here { Ok(()) } else { self.has_target(cx.now, to.as_deref()) };
-        match target.and_then(|()| self.begin_switchover(cx.now, conn, is_here)) {
+        match self.begin_switchover(cx.now, conn, is_here) {
             Ok(switchover) => {
                 self.switchover = Some(switchover);
                 self.order(cx, Order::HandOver(to));
@@ -26,21 +25,6 @@ impl Supervisor {
                 cx.out.push(Action::Reply { conn, message: SwitchoverReply::refused(why).encode(), keep: false })
             }
         }
-    }
-
-    /// The worker of the daemon before cuts its `start` short for a switchover, and the next one would find out too late that nobody is there for it.
-    fn has_target(&self, now: Instant, to: Option<&str>) -> Result<(), String> {
-        let words = self.peers.words(now, &self.settings);
-        let mut ready = words.iter().filter(|(_, word)| {
-            (word.role, word.state) == (Role::Secondary, State::Stopped) && word.silent_for.is_none()
-        });
-        if !self.awaits_worker() || ready.any(|(node, _)| to.is_none_or(|to| to == *node)) {
-            return Ok(());
-        }
-        let who = to.map_or("no secondary has".to_string(), |to| alloc::format!("{to} has not"));
-        Err(alloc::format!(
-            "{who} said that it is ready since hastmon was restarted here: if it is, try again in a moment"
-        ))
     }
 
     pub(super) fn begin_switchover(&mut self, now: Instant, conn: ConnId, is_here: bool) -> Result<Switchover, String> {
@@ -84,7 +68,7 @@ impl Supervisor {
         self.switchover.is_some() || self.wanted_by.is_some_and(|(_, until)| now < until)
     }
 
-    /// Why the worker cannot hand over.
+    /// Why the tenure cannot hand over.
     pub(super) fn may_hand_over(&self, now: Instant) -> Result<(), String> {
         self.may_switch(now)?;
         match (self.role, &self.worker) {
@@ -112,7 +96,7 @@ impl Supervisor {
         }
     }
 
-    /// The worker cannot hand over.
+    /// The tenure cannot hand over.
     pub(crate) fn on_hand_over_refused(&mut self, cx: &mut Context<'_>, why: String) {
         if let Some((conn, until)) = self.wanted_by.take()
             && cx.now < until
@@ -123,7 +107,7 @@ impl Supervisor {
         }
     }
 
-    /// A primary's worker has ended. If it was to hand over and has not, nobody else will.
+    /// A primary's tenure has ended. If it was to hand over and has not, nobody else will.
     pub(super) fn mind_hand_over_cut_short(&mut self, cx: &mut Context<'_>, exit: &WorkerExit) {
         let has_handed_over = matches!(exit, WorkerExit::Farewell(Farewell::HandedOver(_))) && self.is_settled();
         let is_from_here = |switchover: &Switchover| switchover.from().is_none() && switchover.to().is_none();

@@ -1,7 +1,7 @@
 //! A switchover that an operator has asked for, as the node sees it where that was: the one that gives the resource up, or the one that gets
 //! it. Each step with its time.
-//! It is the end of a primary's worker with a successor (`Order::HandOver`), whom the release names. One to the node that asks begins there: its worker
-//! says `Said::Fetch` to the primary's daemon, which gives its own worker that order.
+//! It is the end of a primary's tenure with a successor (`Order::HandOver`), whom the release names. One to the node that asks begins there: its tenure
+//! says `Said::Fetch` to the primary's daemon, which gives its own tenure that order.
 //!
 //! Decides when to answer the operator, and what.
 
@@ -79,7 +79,7 @@ impl Switchover {
         self.last = now;
     }
 
-    /// The worker has stopped the resource and given the lease back.
+    /// The tenure has stopped the resource and given the lease back.
     pub(crate) fn on_released(&mut self, now: Instant, to: &str) {
         if !core::mem::replace(&mut self.is_stopped, true) {
             self.step(now, "stopped here".to_string());

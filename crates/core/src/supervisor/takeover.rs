@@ -8,10 +8,10 @@ use super::{Process, Supervisor};
 use crate::daemon::ids::WorkerId;
 use crate::event::{Event, StaysSecondary};
 use crate::lease::Grant;
+use crate::tenure::order::Order;
 use crate::time::{Duration, Instant};
 use crate::timing::complaints_needed;
 use crate::types::Role;
-use crate::worker::order::Order;
 
 /// What a node makes of the silence of primaries, or among originals of the complaints: what it does, and what it says of that.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -85,7 +85,7 @@ impl Supervisor {
         self.complaints.forget_before(now - (heartbeat + heartbeat / 8));
     }
 
-    /// The worker has won the lease for this node.
+    /// The tenure has won the lease for this node.
     pub(crate) fn on_won(&mut self, cx: &mut Context<'_>, id: WorkerId, grant: Grant) {
         let is_current = matches!(self.worker, Process::Running(current) if current == id);
         if !is_current || self.role != Role::Secondary {

@@ -2,17 +2,19 @@
 
 use super::ends::RESTART_PAUSE;
 use super::*;
+use crate::daemon::Action;
 use crate::daemon::Input;
 use crate::event::{GiveUp, StaysSecondary, WorkerNext};
+use crate::tenure::Farewell;
+use crate::tenure::Finding;
+use crate::tenure::Order;
+use crate::tenure::{LeaseReport, RemoteReport, SessionId};
 use crate::testing::lease::report_of;
 use crate::testing::{B, C, DaemonBench, RESOURCE, WATCHDOG, address, config, config_of, ms, s};
 use crate::time::Duration;
 use crate::types::State;
 use crate::wire::session::Answer;
 use crate::wire::session::Refusal;
-use crate::worker::Farewell;
-use crate::worker::ToDaemon;
-use crate::worker::{LeaseReport, LinkId, RemoteReport};
 use alloc::boxed::Box;
 use alloc::string::ToString;
 use alloc::vec;
@@ -45,7 +47,7 @@ fn daemon_with(role: Role, settings: &str) -> DaemonBench {
 fn report(bench: &mut DaemonBench, state: State) {
     let id = bench.worker();
     let remotes = vec![RemoteReport::Connected(false); 2];
-    bench.give(Input::Worker(id, ToDaemon::Report(Box::new(Report { remotes, ..report_of(state, None) }))));
+    bench.give(Input::Worker(id, Finding::Report(Box::new(Report { remotes, ..report_of(state, None) }))));
 }
 
 /// Reaches the role by way of another one.

@@ -1,7 +1,7 @@
 //! The turn of one resource (see `turns.rs`): what it wants one for, what it does with it, and when it is over.
 //!
 //! A turn is wanted for what leads to `start` and can wait: a takeover, and the role primary where it is taken up anew. Whoever waits is
-//! secondary meanwhile, with a worker that checks and stops: it holds no lease, and what runs elsewhere runs on. Nothing waits that runs
+//! secondary meanwhile, with a tenure that checks and stops: it holds no lease, and what runs elsewhere runs on. Nothing waits that runs
 //! already or may, that an operator forces, or that another node has handed over. Leases, stops and votes know nothing of turns.
 
 use alloc::string::String;
@@ -11,10 +11,10 @@ use super::{Context, Supervisor};
 use crate::daemon::turns::{Rank, Stage};
 use crate::event::{Event, RoleReason, StaysSecondary};
 use crate::lease::voter::Voter;
+use crate::tenure::order::Order;
 use crate::time::Instant;
 use crate::timing;
 use crate::types::{Role, State};
-use crate::worker::order::Order;
 
 #[derive(Debug, Default)]
 pub(super) struct Turn {
@@ -122,7 +122,7 @@ impl Supervisor {
         self.stand(cx);
     }
 
-    /// With the lease, only a majority of votes makes a primary: the worker asks for them when they are free. Without it, complaints are enough.
+    /// With the lease, only a majority of votes makes a primary: the tenure asks for them when they are free. Without it, complaints are enough.
     fn stand(&mut self, cx: &mut Context<'_>) {
         if self.is_legacy() {
             let complaints = self.complaints(cx.now);

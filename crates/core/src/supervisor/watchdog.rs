@@ -1,26 +1,26 @@
 //! A watchdog: it complains at each heartbeat at which no primary runs the resource. Decides when, and counts the complaints.
 //!
 //! A secondary waits for a node that holds the lease (`notice.rs`); a watchdog also complains of one that holds it and runs nothing. Among originals
-//! the worker polls, and its complaints are only counted here.
+//! the tenure polls, and its complaints are only counted here.
 
 use super::{Context, Supervisor};
 use crate::complaints::Complaints;
 use crate::event::Event;
+use crate::tenure::order::Order;
+use crate::tenure::report::LeaseReport;
 use crate::time::Instant;
 use crate::timing::complaint_after;
 use crate::types::Role;
-use crate::worker::order::Order;
-use crate::worker::report::LeaseReport;
 
 #[derive(Debug, Default)]
 pub(super) struct Watch {
-    /// The beginning of the silence. `None` until the worker has told of the other nodes: before that it hears no orders.
+    /// The beginning of the silence. `None` until the tenure has told of the other nodes: before that it hears no orders.
     since: Option<Instant>,
     /// Heartbeats of the silence that were complained of.
     complained: u32,
-    /// A primary that runs the resource beats to this node. The worker need not ask then, and may rest.
+    /// A primary that runs the resource beats to this node. Nobody need ask then.
     pub(super) is_heard: bool,
-    /// The last time that a primary has answered the worker that it runs the resource.
+    /// The last time that a primary has answered the tenure that it runs the resource.
     answered: Option<Instant>,
     /// Since when another node waits for its turn to start the resource.
     turn_awaited: Option<Instant>,
@@ -32,7 +32,7 @@ impl Watch {
         (self.since, self.complained) = (Some(now), 0);
     }
 
-    /// A primary runs the resource; true: that is no news for the worker.
+    /// A primary runs the resource; true: that is no news for the tenure.
     pub(super) const fn goes_on(&mut self, now: Instant) -> bool {
         if self.is_heard {
             self.begin_anew(now);
@@ -61,7 +61,7 @@ impl Supervisor {
         }
     }
 
-    /// The answers of the other nodes to the worker. A primary may be heard in no other way. A node that waits for its turn minds the resource, but
+    /// The answers of the other nodes to the tenure. A primary may be heard in no other way. A node that waits for its turn minds the resource, but
     /// is believed no longer than a complaint counts.
     pub(super) fn watch_answers(&mut self, now: Instant, lease: &LeaseReport) {
         let watch = &mut self.latest.watch;
@@ -99,7 +99,7 @@ impl Supervisor {
     fn complain(&mut self, cx: &mut Context<'_>, released: bool) {
         self.latest.watch.is_heard = false;
         self.count_complaint(cx);
-        self.order(cx, Order::Complain { at: cx.now, released });
+        self.order(cx, Order::Complain { released });
     }
 
     /// This node complains.

@@ -31,7 +31,7 @@ impl Supervisor {
     /// A node wants the lease for which this one stands in its way.
     pub(super) fn yield_to(&mut self, cx: &mut Context<'_>, node: String, theirs: i32) {
         let ours = self.settings.priority;
-        // Not while the worker is changed that has won the lease: it could not give it back.
+        // Not while the tenure is changed that has won the lease: it could not give it back.
         let is_ready = self.running().is_some() && self.latest.acts_as_primary;
         let holds = self.role == Role::Primary && is_ready && self.holds_lease(cx.now);
         // What runs by the word of an operator has no lease yet that the other node could get.

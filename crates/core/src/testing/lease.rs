@@ -2,13 +2,14 @@
 
 use super::*;
 use crate::fitness::Unfit;
+use crate::guardian::{Heritage, Is, Permit, Waiting};
 use crate::lease::counts::Counts;
 use crate::lease::record::Record;
 use crate::lease::{Ask, Grant, Kind, Refusal, Terms, Verdict, Voters};
 use crate::pause::Pause;
+use crate::tenure::finding::Finding;
+use crate::tenure::{LeasePart, LeaseReport};
 use crate::wire::peer::{Heard, Hello, PROTOCOLS, Said};
-use crate::worker::to_daemon::ToDaemon;
-use crate::worker::{LeasePart, LeaseReport};
 
 /// Node `a`, where the test runs, with these other nodes: heartbeat 1 s, timeout 2 s, lease 3 s, stop budget 1 s unless `inside` (the resource)
 /// or `here` (its section of this node) say otherwise.
@@ -54,7 +55,7 @@ pub(crate) fn counts_of_b(voters: Option<u64>) -> Counts {
 pub(crate) struct Peer {
     pub(crate) node: String,
     address: Address,
-    pub(crate) link: Option<LinkId>,
+    pub(crate) link: Option<SessionId>,
     /// It can be connected to.
     pub(crate) is_up: bool,
     /// It is connected, and says nothing.
@@ -76,8 +77,6 @@ pub(crate) struct Peer {
     pub(crate) pause: Option<Pause>,
     /// Whom it misses.
     pub(crate) misses: Vec<crate::fence::Missed>,
-    /// How it calls the connection: its daemon takes trunks.
-    pub(crate) session: Option<u64>,
     pub(crate) unfit: Unfit,
 }
 
@@ -124,25 +123,7 @@ impl Cluster {
     }
 
     pub(crate) fn part(grant: Option<Grant>) -> LeasePart {
-        let pause = Pause::default();
-        LeasePart {
-            grant,
-            force: false,
-            keep_until: None,
-            promised: None,
-            has_met: false,
-            seed: 7,
-            pause,
-            must_stop: false,
-            is_to_end: false,
-            has_last_word: false,
-            hand_over: None,
-            has_held: false,
-            voters_before: None,
-            unasked: None,
-            counts: Counts::default(),
-            highest: 0,
-        }
+        LeasePart { grant, seed: 7, ..LeasePart::default() }
     }
 
     fn with_grant(role: Role, resource: Resource, up: &[&str], grant: Option<Grant>) -> Self {
@@ -169,7 +150,6 @@ impl Cluster {
             is_forced: false,
             pause: None,
             misses: Vec::new(),
-            session: None,
             unfit: Unfit::default(),
         };
         let peers = ["b", "c", "d"].map(peer).into();
@@ -184,7 +164,7 @@ impl Cluster {
         self.peers.iter_mut().find(|peer| peer.node == node).unwrap()
     }
 
-    fn of_link(&self, link: LinkId) -> Option<&Peer> {
+    fn of_link(&self, link: SessionId) -> Option<&Peer> {
         self.peers.iter().find(|peer| peer.link == Some(link))
     }
 
@@ -207,9 +187,9 @@ impl Cluster {
                 let event = match peer {
                     Some(peer) => {
                         peer.link = Some(link);
-                        LinkEvent::Welcome(peer.node.clone())
+                        SessionEvent::Welcome(peer.node.clone())
                     }
-                    None => LinkEvent::Failed("no route".to_string()),
+                    None => SessionEvent::Failed("no route".to_string()),
                 };
                 self.bench.news(link, event);
             }
@@ -217,10 +197,10 @@ impl Cluster {
                 if let Some(heard) =
                     self.of_link(link).filter(|peer| !peer.is_mute).map(|peer| peer.answer(seq, ask.as_ref()))
                 {
-                    self.bench.news(link, LinkEvent::Heard(Box::new(heard)));
+                    self.bench.news(link, SessionEvent::Heard(Box::new(heard)));
                 }
             }
-            Action::Tell(ToDaemon::Ask(ask)) => {
+            Action::Tell(Finding::Ask(ask)) => {
                 let verdict = Verdict {
                     round: ask.round,
                     highest: ask.epoch,
@@ -280,7 +260,7 @@ impl Cluster {
         self.log
             .iter()
             .filter_map(|(at, action)| match action {
-                Action::Tell(ToDaemon::Ask(ask)) if ask.kind == kind => Some((*at, ask.clone())),
+                Action::Tell(Finding::Ask(ask)) if ask.kind == kind => Some((*at, ask.clone())),
                 _ => None,
             })
             .collect()
@@ -347,7 +327,6 @@ impl Peer {
             is_forced: self.is_forced,
             pause: self.pause.clone(),
             misses: Some(self.misses.clone()),
-            session: self.session,
             unfit: self.unfit.clone(),
         }
     }
@@ -368,7 +347,7 @@ impl DaemonBench {
     /// Its record is not found yet.
     pub(crate) fn without_record(config: Config) -> Self {
         let (daemon, actions) = Daemon::new(START, config, PeerProtocol::Lease, 1);
-        Self { daemon, now: START, actions, next_conn: 0, unix_now_s: 1_800_000_000 }
+        Self { daemon, now: START, actions, ordered: Vec::new(), next_conn: 0, unix_now_s: 1_800_000_000 }
     }
 
     /// A secondary of two hosts that finds its vote given to `b`: for this long, or kept without end.
@@ -473,7 +452,7 @@ impl DaemonBench {
     /// The worker of this node reports.
     pub(crate) fn reports(&mut self, state: State, lease: Option<LeaseReport>) {
         let (id, report) = (self.worker(), report_of(state, lease));
-        self.give(daemon::Input::Worker(id, ToDaemon::Report(Box::new(report))));
+        self.give(daemon::Input::Worker(id, Finding::Report(Box::new(report))));
     }
 
     /// The lines of `status` about the lease.
@@ -512,5 +491,17 @@ pub(crate) fn lease_reaching(reached: &[&str]) -> LeaseReport {
         in_force: reached.iter().map(|node| (node.to_string(), 0)).collect(),
         others: crate::fence::Testimony::default(),
         ..LeaseReport::default()
+    }
+}
+
+/// A guardian that runs this script under a lease that ends then, as the next daemon finds it.
+pub(crate) fn waiting(until: Instant, script: &str, is_forced: bool) -> Waiting {
+    let resource = Resource { exec: script.into(), ..lease_config(&["b", "c"], "", "").resources.remove(0) };
+    Waiting {
+        resource: RESOURCE.to_string(),
+        permit: Permit { epoch: Some(2), until, budget: crate::lease::Budget { span: s(1), kills: false } },
+        heritage: Heritage { is_forced, ..Heritage::default() },
+        runs: crate::started::Started::by(&resource),
+        is: Is::default(),
     }
 }

@@ -1,8 +1,8 @@
 //! A daemon with the lease whose one resource has a role, and a worker that has reported.
 
 use super::{DaemonBench, s};
+use crate::tenure::LeaseReport;
 use crate::types::{Role, State};
-use crate::worker::LeaseReport;
 
 pub(crate) fn held(bench: &DaemonBench) -> LeaseReport {
     LeaseReport {

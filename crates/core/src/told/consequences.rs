@@ -8,8 +8,7 @@ use alloc::vec::Vec;
 use crate::config::Resource;
 use crate::lease::Voters;
 use crate::pair::is_fenced_pair;
-use crate::rest::REST_BEATS;
-use crate::succession::patience;
+use crate::routine::REST_BEATS;
 use crate::supervisor::peers::SILENT_BEATS;
 use crate::time::Duration;
 use crate::timing;
@@ -107,7 +106,7 @@ pub fn consequences(resource: &Resource, nodes: &[Node]) -> Consequences {
     Consequences {
         detection: timing::silence_limit(resource),
         takeover,
-        after_killed_daemon: patience(resource.lease).saturating_add(resource.stop_timeout),
+        after_killed_daemon: takeover,
         longest_interruption: takeover.saturating_add(resource.start_timeout),
         nodes: resource.nodes.clone(),
         needed: voters.majority(),
@@ -134,7 +133,7 @@ fn several_primaries(primaries: &[String]) -> Option<String> {
 fn heartbeats_apart(nodes: &[Node]) -> Option<String> {
     let fastest = nodes.iter().min_by_key(|node| node.heartbeat_interval)?;
     let slowest = nodes.iter().max_by_key(|node| node.heartbeat_interval)?;
-    // Who rests is heard of at every REST_BEATS-th heartbeat of its own.
+    // A node that hears the primary is heard of at every REST_BEATS-th heartbeat of its own.
     let is_lost = slowest.heartbeat_interval * REST_BEATS >= fastest.heartbeat_interval * SILENT_BEATS;
     is_lost.then(|| {
         let (of_fastest, of_slowest) = (fastest.heartbeat_interval, slowest.heartbeat_interval);
@@ -174,7 +173,7 @@ mod tests {
         let found = of(&["b", "c"], &[Primary, Secondary, Watchdog], "lease 6 stop_timeout 4");
         // 3 heartbeats of silence; (6 s + 4 s) x 1.01.
         assert_eq!(found.detection, s(3));
-        assert_eq!((found.takeover, found.after_killed_daemon), (Duration::from_millis(10_100), s(10)));
+        assert_eq!((found.takeover, found.after_killed_daemon), (Duration::from_millis(10_100), found.takeover));
         assert_eq!(found.longest_interruption, Duration::from_millis(70_100));
         assert_eq!((found.needed, found.may_fail), (2, 1));
         assert_eq!((found.watchdogs.join(" "), found.runners.join(" ")), ("c".into(), "a b".into()));

@@ -36,15 +36,16 @@ impl Inquiry {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::wire::trunk::Greeting;
 
     #[test]
     fn an_inquiry_reads_as_it_was_written_and_is_no_other_first_message() {
         let (version, node, resource) = ("1".to_owned(), "b".to_owned(), "web".to_owned());
-        let inquiry = Inquiry { version: version.clone(), node: node.clone(), resource: resource.clone() };
+        let inquiry = Inquiry { version, node, resource };
         assert_eq!(Inquiry::decode(&inquiry.encode()), Some(inquiry.clone()));
-        assert_eq!(Greeting::decode(&inquiry.encode()), None);
         assert!(crate::wire::peer::Hello::decode(&inquiry.encode()).is_err());
-        assert_eq!(Inquiry::decode(&Greeting { version, node, resource }.encode()), None);
+        assert_eq!(
+            Inquiry::decode(&crate::testing::DaemonBench::hello_of("b", crate::types::Role::Primary, 1).encode()),
+            None
+        );
     }
 }

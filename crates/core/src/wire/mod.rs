@@ -4,9 +4,10 @@
 //! From the outside in: [`frame`] (version and size), [`nv`] (name-value pairs), then the messages of protocol 0:
 //! [`request`] (what a caller opens a connection with), [`session`] (a primary and a secondary that are connected),
 //! [`reply`] (to set role and status) with our [`detail`], and [`signature`] beside the requests; and those of protocol 1: [`peer`], and
-//! [`trunk`] for many resources at once, with what [`way`] and [`tag`] add to either.
+//! [`bundle`] for many resources at once, with what [`way`] and [`tag`] add to either.
 //! `tests/recorded_traffic.rs` holds all of it against the traffic of original daemons.
 
+pub mod bundle;
 pub mod detail;
 pub mod frame;
 pub mod inquiry;
@@ -17,7 +18,7 @@ pub mod request;
 pub mod session;
 pub mod signature;
 pub mod tag;
-pub mod trunk;
+
 pub mod way;
 
 use alloc::string::String;

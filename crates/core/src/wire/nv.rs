@@ -321,6 +321,10 @@ macro_rules! number_types {
             }
 
             fn write(&self, out: &mut Vec<u8>) {
+                // Whole messages travel as bytes.
+                if let Self::U8s(bytes) = self {
+                    return out.extend_from_slice(bytes);
+                }
                 match self {
                     $(
                         Self::$one(number) => out.extend(number.to_le_bytes()),
@@ -335,6 +339,7 @@ macro_rules! number_types {
 
             fn from_bytes(kind: u8, bytes: &[u8]) -> Result<Self, Fault> {
                 match kind {
+                    _ if kind == Self::U8s(Vec::new()).type_number() => Ok(Self::U8s(bytes.to_vec())),
                     $(
                         $one_type => number(kind, bytes, $int::from_le_bytes).map(Self::$one),
                         $many_type => numbers(kind, bytes, $int::from_le_bytes).map(Self::$many),

@@ -1,6 +1,6 @@
 //! Protocol 1: what nodes say to each other over a connection that stays open.
 //!
-//! A worker opens it, the other node's main daemon answers. [`Hello`] and [`Welcome`] begin it; then each [`Said`] of the worker is answered
+//! Each resource has such a session with each other node, as a rule within a link (`bundle.rs`). [`Hello`] and [`Welcome`] begin it; then each [`Said`] of the caller is answered
 //! by a [`Heard`] of the daemon, but for those that need none. Unknown names are ignored, so that a later version can add to it.
 //! Decides what a message says; never whether it is due.
 
@@ -47,7 +47,7 @@ pub struct Hello {
     pub voters: Voters,
     /// The caller asks a holder for the lease that it wants ([`Said::Outranks`]). Who does not expects that its beats are enough.
     pub asks_holder: bool,
-    /// Any number that the calling worker says in all its calls, and no other one. Earlier versions say none.
+    /// Any number that the calling daemon says in all its calls, and no other one. Earlier versions say none.
     pub life: Option<u64>,
 }
 
@@ -64,14 +64,14 @@ pub struct Welcome {
     pub voters: Voters,
 }
 
-/// What a worker says over an open connection.
+/// What the caller says over an open connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Said {
     /// At every heartbeat, or every third of who is no primary and hears one: I am here. Answered.
     Beat {
         /// Counts from 1 in each connection.
         seq: u64,
-        /// What is known of the resource at the worker.
+        /// What is known of the resource at the caller.
         state: State,
         /// The digest of the voters in the configuration there.
         voters: u64,
@@ -81,7 +81,7 @@ pub enum Said {
         shared: Option<Shared>,
         /// Whether the resource is paused, as it is known there.
         pause: Option<Pause>,
-        /// How many votes are kept for the worker's node.
+        /// How many votes are kept for the caller.
         votes_kept: u32,
     },
     /// A watchdog complains.
@@ -135,7 +135,7 @@ pub struct Heard {
     pub voters: u64,
     /// The digest of the voters that it has in force.
     pub in_force: u64,
-    /// The node of the worker has asked for the resource, and does not get it: why.
+    /// The caller has asked for the resource, and does not get it: why.
     pub no_fetch: Option<String>,
     /// Its vote is kept for who has it.
     pub bound_kept: bool,
@@ -149,8 +149,6 @@ pub struct Heard {
     pub pause: Option<Pause>,
     /// Whom it misses; `None`: it is of a version that does not say so.
     pub misses: Option<Vec<Missed>>,
-    /// How the daemon that answers calls this connection, for [`Sessions`](super::trunk::Sessions): with the first answer.
-    pub session: Option<u64>,
     /// What keeps it from its part when a primary fails.
     pub unfit: Unfit,
 }
@@ -344,7 +342,6 @@ impl Heard {
             .with_flag("waits_for_turn", self.waits_for_turn)
             .with_flag("forced", self.is_forced)
             .with_flag("needs_primary", self.unfit.needs_primary)
-            .with_some(self.session, |list, session| list.with_u64("session", session))
             .with_some(self.misses.as_deref(), with_missed);
         let unfit = UNFIT.into_iter().zip(self.unfit.as_array());
         unfit
@@ -377,7 +374,6 @@ impl Heard {
             is_forced: list.flag("forced"),
             pause: pause(list)?,
             misses: missed(list),
-            session: list.u64("session"),
             unfit: Unfit { needs_primary: list.flag("needs_primary"), ..Unfit::told(UNFIT.map(|name| list.str(name))) },
         })
     }

@@ -23,7 +23,7 @@ use crate::config::{Address, Key};
 pub const NOISE: &str = "noise";
 /// The field of a refusal that a tag would have prevented.
 const WANTED: &str = "tag_wanted";
-/// The field of a worker's hello that says where its own file has its node.
+/// The field of a hello that says where its own file has its node.
 const CALLED: &str = "called";
 /// Stands before what is covered, so that nothing else that is made of the secret can serve as a tag.
 const PURPOSE: &[u8] = b"hastmon protocol 1 first message";
@@ -53,7 +53,7 @@ pub fn add(first: List, key: &Key) -> List {
     first.with_u8s(NOISE, &tags)
 }
 
-/// Adds to a worker's hello where its own file has its node. Name and key are those of a host that was replaced, too: this tells it from its successor.
+/// Adds to a hello where its own file has its node. Name and key are those of a host that was replaced, too: this tells it from its successor.
 #[must_use]
 pub fn with_called(hello: List, called: &[Address]) -> List {
     let places: Vec<String> = called.iter().flat_map(Address::ways).map(Address::place).collect();

@@ -1,4 +1,4 @@
-//! The daemon: the main one, or (by its title) what its workers are forked from, what calls `status` for those that rest, what feeds
+//! The daemon: the main one, or (by its title) what its workers are forked from, what calls `status` for calm resources, what feeds
 //! the hardware watchdog, or what handles the parts of a resource.
 
 use std::ffi::OsStr;

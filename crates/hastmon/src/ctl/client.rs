@@ -328,7 +328,7 @@ fn why_unreachable(error: &io::Error, how_to_start: impl Fn() -> String) -> Stri
             "only its owner may: become root, or the user that hastmon runs as".to_string()
         }
         io::ErrorKind::ConnectionRefused => format!(
-            "hastmon has died. What ran here goes on for about the length of a lease after that, and is stopped then, unless it is paused. If its \
+            "hastmon has died. What ran here goes on for the rest of its lease, and is stopped then, unless it is paused. If its \
              workers were killed as well, nobody stops it, and another node may run it, too. Start hastmon: {}",
             how_to_start()
         ),
@@ -401,10 +401,7 @@ mod tests {
         assert!(never.contains("does not run") && never.ends_with(": hastmon -c x -n a"), "{never}");
         drop(std::os::unix::net::UnixListener::bind(&path).unwrap());
         let killed = why(&path);
-        assert!(
-            killed.contains("for about the length of a lease") && killed.ends_with(": hastmon -c x -n a"),
-            "{killed}"
-        );
+        assert!(killed.contains("for the rest of its lease") && killed.ends_with(": hastmon -c x -n a"), "{killed}");
         assert_eq!(how_to_start(" -c x -n a"), "hastmon -c x -n a");
     }
 }

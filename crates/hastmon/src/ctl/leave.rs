@@ -60,7 +60,8 @@ pub(crate) fn leave(args: &CtlArgs, for_service: bool) -> Result<u8, ControlErro
     }
     if !for_service {
         print(
-            "hastmon has ended. What runs here goes on for the length of its lease, and is stopped then unless it is paused or hastmon is started again.\n",
+            "hastmon has ended. What runs here goes on for the length of its lease, and is stopped then unless it is paused or hastmon is started again.\n\
+             Where a resource has `fence`, another node may turn this host off then.\n",
         )?;
     }
     Ok(sysexits::OK)

@@ -13,10 +13,12 @@ use hastmon_core::succession::Found;
 use tokio::sync::{Notify, mpsc};
 use tokio::task::LocalSet;
 
+use super::forks::Forks;
 use super::notify::Notifier;
 use super::sockets::{SocketError, Sockets, listen_addresses};
 use super::{
-    Callers, Checks, Events, Feeder, Fences, Files, MAX_NEWS, Shell, Signals, Trunks, Votes, Workers, events, looks,
+    Callers, Checks, Events, Feeder, Fences, Files, Links, MAX_NEWS, Originals, Shell, Signals, Votes, Workers, events,
+    looks,
 };
 use crate::cli::DaemonArgs;
 use crate::config_file::{LoadError, Source};
@@ -163,8 +165,7 @@ fn start(args: &DaemonArgs, readiness: Option<Readiness>) -> Result<(), StartErr
         let feeder = Feeder::new(news.clone(), args, &pidfile_path, Rc::clone(&starter));
         let manner = manner(args, limit.inherited);
         let checks = Checks::new(news.clone(), manner, Rc::clone(&starter));
-        let workers = Workers::new(news.clone(), manner, pidfile_path, Rc::clone(&starter), config.realtime, again);
-        let callers = Callers::new(news.clone(), sockets, limit.now);
+        let forks = Forks::new(Rc::clone(&starter), again, manager.restarts(), config.realtime);
         let votes = Votes::new(news.clone(), store)?;
         let resolver = Resolver::knowing(&found.names);
         let parts_changed = Rc::new(Notify::new());
@@ -172,15 +173,16 @@ fn start(args: &DaemonArgs, readiness: Option<Readiness>) -> Result<(), StartErr
         tokio::task::spawn_local(looks::keep_room(news.clone(), Rc::clone(&starter)));
         let shell = Shell {
             source,
-            callers,
+            callers: Callers::new(news.clone(), sockets, limit.now),
             fences: Fences::new(news.clone(), Rc::clone(&starter), resolver.clone()),
             starter,
-            workers,
+            workers: Workers::new(news.clone(), manner, pidfile_path, forks, config.realtime),
             checks,
             feeder,
             files,
             roles: None,
-            trunks: Trunks::new(news.clone(), resolver.clone()),
+            originals: Originals::new(news.clone()),
+            links: Links::new(news.clone(), resolver.clone()),
             votes,
             parts_changed,
             events,

@@ -8,11 +8,11 @@ mod talk;
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
-use std::os::fd::OwnedFd;
 use std::pin::Pin;
 
 use hastmon_core::config::Key;
 use hastmon_core::daemon::{Caller, ConnId, Daemon, Input};
+use hastmon_core::wire::bundle::first_session;
 use hastmon_core::wire::frame::Version;
 use hastmon_core::wire::nv::List;
 use hastmon_core::wire::tag::{Seen, Shown};
@@ -37,6 +37,8 @@ use crate::ways::{CallError, Joined, Kept, Line};
 
 /// Answers that may wait for a node to read them: it asks once in a heartbeat, and one that is so far behind is lost anyway.
 const MAX_UNSENT: usize = 16;
+/// The same on a link that all resources share: one turn may bring a thousand small answers.
+const MAX_UNSENT_SHARED: usize = 2048;
 
 /// A connection whose request is with the core.
 #[derive(Debug)]
@@ -229,7 +231,7 @@ impl Callers {
         let Some(Open { stream: Stream::Network(stream), slot, hello: Some(hello) }) = self.open.remove(&conn) else {
             return;
         };
-        let (outbox, unsent) = outbox(MAX_UNSENT);
+        let (outbox, unsent) = outbox(if first_session(&hello).is_some() { MAX_UNSENT_SHARED } else { MAX_UNSENT });
         let news = self.news.clone();
         let mut slot = Some(slot);
         // Apart: what the handshake needs is not kept for as long as the connection.
@@ -275,9 +277,9 @@ impl Callers {
         self.joined.forget(conn);
     }
 
-    /// The two connections of a primary, as descriptors; `None` when one is gone.
-    pub(super) fn hand_over(&mut self, asks: ConnId, answers: ConnId) -> Option<[OwnedFd; 2]> {
+    /// The two connections of a primary; `None` when one is gone.
+    pub(super) fn hand_over(&mut self, asks: ConnId, answers: ConnId) -> Option<[TcpStream; 2]> {
         let (asks, answers) = (self.open.remove(&asks), self.open.remove(&answers));
-        Some([asks?.stream.into_descriptor()?, answers?.stream.into_descriptor()?])
+        Some([asks?.stream.into_network()?, answers?.stream.into_network()?])
     }
 }

@@ -1,4 +1,4 @@
-//! The calls of `status` for workers that rest, as far as the main daemon is concerned: all that one turn of its loop asks for goes to the checker
+//! The calls of `status` for calm resources, as far as the main daemon is concerned: all that one turn of its loop asks for goes to the checker
 //! ([`checker`](crate::checker)) in one packet. That process is started when it is needed first, and again when it has died.
 
 use std::collections::{BTreeSet, HashMap};
@@ -112,7 +112,7 @@ impl Checks {
                 Ok(()) => "the process that calls it has ended".to_string(),
                 Err(error) => format!("the process that calls it: {error}"),
             };
-            log::warn!("the calls of status for workers that rest: {why}; the workers call the script themselves");
+            log::warn!("the calls of status for calm resources: {why}; the workers call the script themselves");
             tell(&news, not_called(life.left(), &why)).await;
         });
     }

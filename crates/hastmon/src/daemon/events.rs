@@ -110,12 +110,12 @@ impl Events {
         }
     }
 
-    /// Waits, not for long, until what was told last is told; for a script only when this process need not leave at once.
-    pub(super) async fn end(self, at_once: bool) {
+    /// Waits, not for long and not beyond `until`, for what was told last; for a script only when this process need not leave at once.
+    pub(super) async fn end(self, at_once: bool, until: Instant) {
         if !at_once {
-            self.notifier.end().await;
+            let _ = tokio::time::timeout(until.since(clock::now()), self.notifier.end()).await;
         }
-        self.history.end();
+        self.history.end(until.since(clock::now()));
     }
 }
 

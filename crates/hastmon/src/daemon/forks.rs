@@ -9,6 +9,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use hastmon_core::hooks::Exit;
+use hastmon_core::time::Instant;
 use rustix::process::{Pid, Signal, kill_process};
 use serde::de::DeserializeOwned;
 use tokio::process::Child;
@@ -33,6 +34,8 @@ pub(super) struct Forks {
     starter: Rc<Starter>,
     /// How the forker starts this daemon again, if that is its business.
     again: Vec<OsString>,
+    /// The forker or the service manager starts another daemon when this one dies.
+    pub(super) is_followed: bool,
     realtime: bool,
     /// One that began now would take the end of this daemon for its death.
     has_ended: Cell<bool>,
@@ -59,8 +62,9 @@ pub(super) struct Fork {
 }
 
 impl Forks {
-    pub(super) fn new(starter: Rc<Starter>, again: Vec<OsString>, realtime: bool) -> Self {
-        Self { starter, again, realtime, has_ended: Cell::new(false), forker: Mutex::new(None) }
+    pub(super) fn new(starter: Rc<Starter>, again: Vec<OsString>, is_managed: bool, realtime: bool) -> Self {
+        let is_followed = is_managed || !again.is_empty();
+        Self { starter, again, is_followed, realtime, has_ended: Cell::new(false), forker: Mutex::new(None) }
     }
 
     /// This daemon ends in order: nobody shall start it again.
@@ -75,9 +79,19 @@ impl Forks {
         }
     }
 
-    /// Starts the forker, if it is to start this daemon again and is not there.
+    /// Tells the forker when the next sign of life is due. False: it has to be told again.
+    pub(super) fn show_life(&self, next: Option<Instant>) -> bool {
+        let forker = self.forker.try_lock().ok().and_then(|forker| forker.clone());
+        // One that has missed a sign would kill this daemon for nothing.
+        let tell = |forker: Rc<Forker>| {
+            forker.channel.try_send(&ToForker::Alive(next)).inspect_err(|_| forker.give_up()).is_ok()
+        };
+        forker.is_some_and(tell) || next.is_none()
+    }
+
+    /// Starts the forker, if it is to watch over this daemon and is not there.
     pub(super) fn keep(self: Rc<Self>) {
-        if !self.again.is_empty() {
+        if self.is_followed {
             tokio::task::spawn_local(async move {
                 if let Err(error) = self.living().await {
                     log::debug!("nobody would start this daemon again: {error}");
@@ -120,6 +134,11 @@ impl Forks {
 }
 
 impl Forker {
+    fn give_up(&self) {
+        self.is_lost.set(true);
+        self.kill.notify_one();
+    }
+
     /// Waits for its end, and kills it when it is to be.
     async fn reap(self: Rc<Self>, mut process: Child) {
         let ended = tokio::select! {
@@ -157,8 +176,7 @@ impl Forker {
             })
         };
         if answer.is_err() {
-            self.is_lost.set(true);
-            self.kill.notify_one();
+            self.give_up();
         }
         answer.map(|(answer, _)| answer)
     }
@@ -167,7 +185,7 @@ impl Forker {
 impl Fork {
     /// Kills it. Its number cannot be another's yet: only [`end`](Self::end) makes the forker forget it; and when the forker has died, its channel
     /// is open for as long as it lives.
-    pub(super) fn kill(&self) {
+    fn kill(&self) {
         // Fails only when it has ended already.
         let _ = kill_process(self.pid, Signal::KILL);
     }

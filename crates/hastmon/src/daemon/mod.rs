@@ -10,30 +10,33 @@ mod feeder;
 mod fences;
 mod files;
 mod forks;
+mod links;
 mod looks;
 mod metrics;
 mod notify;
+mod originals;
+mod pulse;
 mod reload;
 mod roles;
 mod sockets;
 mod starts;
-mod trunks;
 mod votes;
 mod workers;
 
 use std::io;
+use std::os::fd::OwnedFd;
 use std::rc::Rc;
 
-use hastmon_core::config::{Config, Resource};
-use hastmon_core::daemon::{Action, Checked, Daemon, Input, PeerProtocol};
+use hastmon_core::config::Config;
+use hastmon_core::daemon::{Action, Checked, Daemon, Input, PeerProtocol, WorkerId};
 use hastmon_core::event::Event;
 use hastmon_core::hooks::Exit;
+use hastmon_core::lease::FOR_EVER;
 use hastmon_core::roles::Roles;
 use hastmon_core::succession::Found;
 use hastmon_core::supervisor::Supervisor;
 use hastmon_core::time::Instant;
 use hastmon_core::told::headline::headline;
-use hastmon_core::worker::ToDaemon;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::{Notify, mpsc, oneshot};
 
@@ -44,10 +47,11 @@ use self::events::Events;
 use self::feeder::Feeder;
 use self::fences::Fences;
 use self::files::Files;
+use self::links::Links;
 use self::looks::Subject;
+use self::originals::Originals;
 use self::reload::ReloadError;
 use self::sockets::Sockets;
-use self::trunks::Trunks;
 use self::votes::Votes;
 use self::workers::Workers;
 use crate::config_file::{LoadError, Source};
@@ -60,6 +64,9 @@ use crate::store::writer::What;
 
 /// News from the tasks of this process that wait in line; a task that finds the line full waits, and its peer with it.
 const MAX_NEWS: usize = 256;
+
+/// A daemon that leaves spends this part of what is left of the shortest permit on its last words. The rest is for the next one.
+const LEAVING_PARTS: u32 = 10;
 
 /// What the tasks of the daemon tell its loop.
 #[derive(Debug)]
@@ -78,6 +85,8 @@ enum News {
     Subjects(oneshot::Sender<Vec<Subject>>),
     /// Somebody has seen that something around this resource is not as it was.
     LookAgain(String),
+    /// Copies of the connections to a secondary of protocol 0, for a worker.
+    Lent(WorkerId, [OwnedFd; 2]),
     /// A collector wants the metrics.
     Scrape(oneshot::Sender<String>),
     /// The configuration was read again, and its sockets are open.
@@ -113,7 +122,8 @@ struct Shell {
     files: Files,
     /// `None`: among originals, and when it has been left to the next daemon.
     roles: Option<roles::Note>,
-    trunks: Trunks,
+    links: Links,
+    originals: Originals,
     votes: Votes,
     /// Tells who looks at the parts of the resources that there may be new ones, or a new fault.
     parts_changed: Rc<Notify>,
@@ -145,13 +155,14 @@ impl Shell {
         let started =
             Event::DaemonStarted { version: env!("CARGO_PKG_VERSION").to_string(), node: config.node.clone() };
         self.source.warn_of_weak_secrets(&config);
-        self.set_node(&config.node, &self.callers.sockets(), config.resources.iter());
+        self.set_node(&config.node, &self.callers.sockets());
         self.feeder.adopt(config.hardware_watchdog.as_deref(), config.resources.iter());
         // Before there is one, too: that of the daemon before still listens.
         self.workers.set_feeder(self.feeder.socket());
         let mut found = core::mem::take(&mut self.found);
+        self.workers.keep_forker();
+        self.workers.find(&config, peers, &mut found).await;
         if peers == PeerProtocol::Lease {
-            self.workers.find(&config, &mut found).await;
             let (note, roles) = roles::Note::inherit(&self.files.pidfile());
             (self.roles, found.roles) = (Some(note), roles);
         }
@@ -159,9 +170,11 @@ impl Shell {
         let (mut daemon, actions) = Daemon::with_found(clock::now(), config, peers, seed(), found);
         self.events.tell(&daemon, None, started);
         let mut ended = self.carry_out(&daemon, actions);
+        self.workers.dismiss_unadopted();
         let mut stopping = false;
         while !ended {
             self.manager.live(clock::now(), || headline(daemon.resources()));
+            self.workers.show_life(stopping);
             let input = tokio::select! {
                 _ = signals.terminate.recv() => stop(&mut stopping),
                 _ = signals.interrupt.recv() => stop(&mut stopping),
@@ -182,10 +195,15 @@ impl Shell {
             // What was not adopted is closed.
             self.opened = None;
         }
+        // No task shall wait for room in it.
+        inbox.close();
         self.workers.say_farewell().await;
         self.roles.take().into_iter().for_each(roles::Note::remove);
         self.events.tell(&daemon, None, Event::DaemonStopped);
-        self.events.end(!ended).await;
+        let now = clock::now();
+        let until = self.workers.first_at_stake().map_or(FOR_EVER, |end| now + end.since(now) / LEAVING_PARTS);
+        let _ = tokio::time::timeout(until.since(now), self.links.end()).await;
+        self.events.end(!ended, until).await;
         daemon.left_to_itself().to_vec()
     }
 
@@ -205,7 +223,10 @@ impl Shell {
 
     /// When there is something to do, whatever happens.
     fn next_deadline(&self, daemon: &Daemon) -> Option<Instant> {
-        [Some(self.names_due), daemon.next_deadline(), self.manager.due()].into_iter().flatten().min()
+        [Some(self.names_due), daemon.next_deadline(), self.manager.due(), self.workers.sign_due()]
+            .into_iter()
+            .flatten()
+            .min()
     }
 
     /// Has the configuration read again.
@@ -219,16 +240,15 @@ impl Shell {
     }
 
     /// What others need to know of this node: its name, and where its connections leave from.
-    fn set_node<'a>(&mut self, node: &str, sockets: &Sockets, all: impl Iterator<Item = &'a Resource>) {
-        self.workers.set_node(node, sockets.source());
+    fn set_node(&mut self, node: &str, sockets: &Sockets) {
         self.checks.set_node(node);
-        self.trunks.set_source(sockets.source(), all.flat_map(|resource| &resource.called));
+        self.links.source = sockets.source();
     }
 
     /// The configuration that was read is in force.
     fn adopt(&mut self, daemon: &Daemon) {
         if let Some(sockets) = self.opened.take() {
-            self.set_node(&daemon.config().node, &sockets, daemon.resources().iter().map(Supervisor::settings));
+            self.set_node(&daemon.config().node, &sockets);
             self.callers.adopt(sockets);
         }
         let wanted = daemon.config().realtime;
@@ -248,22 +268,17 @@ impl Shell {
             News::Input(input) => {
                 match &input {
                     Input::Gone { conn, .. } => self.callers.forget(*conn),
-                    Input::TrunkLost(id) => self.trunks.close(*id),
-                    Input::WorkerExited(id, _) => self.workers.forget(*id),
+                    Input::LinkLost(id, _) => self.links.forget(*id),
+                    Input::WorkerExited(id, _) => {
+                        self.workers.forget(*id);
+                        self.originals.forget(*id);
+                    }
                     Input::Checked(checked) => {
                         for Checked { id, exit, took, .. } in checked {
                             // One that was ended, or never began, says nothing of how long the script takes.
                             let probe = self.checks.ended(*id).filter(|_| matches!(exit, Exit::Code(_)));
                             probe.into_iter().for_each(|probe| self.events.note_statuses(&probe.resource, &[*took]));
                         }
-                    }
-                    Input::Worker(id, ToDaemon::Report(report)) if !report.statuses.is_empty() => {
-                        if let Some(resource) = self.workers.resource_of(*id) {
-                            self.events.note_statuses(resource, &report.statuses);
-                        }
-                    }
-                    Input::Resolved(name, Ok(found)) if daemon.names().has_moved(name, found) => {
-                        self.workers.tell_moved(name, found);
                     }
                     // The next one has heard nothing yet.
                     Input::HardwareWatchdog(_) => self.workers.set_feeder(self.feeder.socket()),
@@ -286,6 +301,10 @@ impl Shell {
             }
             News::LookAgain(resource) => {
                 self.workers.look_again(&resource);
+                None
+            }
+            News::Lent(worker, both) => {
+                self.workers.lend(worker, both);
                 None
             }
             News::Scrape(collector) => {
@@ -363,25 +382,27 @@ impl Shell {
                 Action::Close(conn) => self.callers.close(conn),
                 Action::Fence { resource, node } => self.fences.call(daemon, &resource, node),
                 Action::EndFence { resource, node } => self.fences.end(resource, node),
-                Action::StartWorker { id, assignment } => self.workers.start(id, assignment),
-                Action::Order { id, order } => self.workers.order(id, order),
-                Action::Carry { id, lease, wake_at } => self.workers.carry(id, lease, wake_at),
+                Action::StartWorker { id, charge } => self.workers.start(id, charge),
+                Action::AdoptWorker(id, resource) => self.workers.adopt(id, &resource),
+                Action::Brief(id, brief) => self.workers.brief(id, brief),
+                Action::Deadline(id, until) => self.workers.set_deadline(id, until),
                 Action::HearOut(id) => self.workers.hear_out(id),
                 Action::KillWorker(id) => self.workers.kill(id),
-                Action::OpenTrunk(id, call) => self.trunks.open(id, call),
-                Action::SayOnTrunk { id, message } => {
-                    if self.trunks.say(id, message) {
-                        self.tell_self(Input::TrunkLost(id));
-                    }
+                Action::OpenLink(id, call) => self.links.open(id, *call),
+                Action::SayOnLink(id, message) => {
+                    self.links.say(id, message).into_iter().for_each(|lost| self.tell_self(lost))
                 }
-                Action::CloseTrunk(id) => self.trunks.close(id),
+                Action::CloseLink(id) => self.links.close(id),
+                Action::Statuses(resource, took) => self.events.note_statuses(&resource, &took),
                 Action::Check(id, probe) => self.checks.call(id, probe),
                 Action::EndCheck(id) => self.checks.end(id),
                 Action::Serve { worker, link, from, asks, answers, resuid } => {
-                    let connections = self.callers.hand_over(asks, answers);
-                    let served = connections.is_some_and(|both| self.workers.serve(worker, link, &from, both, resuid));
-                    if !served {
-                        self.tell_self(Input::Worker(worker, ToDaemon::PrimaryGone(link)));
+                    let both = self.callers.hand_over(asks, answers);
+                    self.originals.of(worker).serve(link, from.to_string(), both, resuid);
+                }
+                Action::Original(worker, action) => {
+                    if let Some(resource) = daemon.resource_of(worker) {
+                        self.originals.of(worker).carry_out(&self.links, resource.settings(), action);
                     }
                 }
                 Action::LoadConfig => self.reload(daemon),

@@ -106,9 +106,9 @@ impl Writer {
     }
 
     /// Waits until what waits is written, but not for long.
-    pub(crate) fn end(self) {
+    pub(crate) fn end(self, at_most: Duration) {
         drop(self.jobs);
-        let _ = self.ended.recv_timeout(END_TIME);
+        let _ = self.ended.recv_timeout(END_TIME.min(at_most));
     }
 }
 
@@ -306,7 +306,7 @@ mod tests {
         writer.push(record(5)).unwrap();
         assert_eq!(told.recv_timeout(Duration::from_secs(60)), Ok(Trouble::Ends));
         writer.push(record(6)).unwrap();
-        writer.end();
+        writer.end(END_TIME);
         assert!(numbers(&place).ends_with(&[5, 6]));
         assert!(told.try_recv().is_err(), "once each");
     }
@@ -323,6 +323,6 @@ mod tests {
         let taken = (0..100_000).take_while(|number| writer.push(record(*number)).is_ok()).count();
         assert!((MAX_WAITING..MAX_WAITING + 10).contains(&taken), "{taken}");
         drop(hold);
-        writer.end();
+        writer.end(END_TIME);
     }
 }

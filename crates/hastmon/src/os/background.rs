@@ -28,6 +28,9 @@ const GREETING: &[u8; 32] = b"hastmon: go to the background.\0\n";
 /// What the child answers once it is ready.
 const READY: &[u8; 1] = b"R";
 
+/// In the environment of a daemon that is started again: how many before it have died soon after their start. What it starts does not get it.
+pub const DEATHS: &str = "HASTMON_DEATHS";
+
 const DEV_NULL: &str = "/dev/null";
 
 /// Starts this program again in the background, with the arguments that this process was given, and waits until it is ready.
@@ -35,12 +38,12 @@ const DEV_NULL: &str = "/dev/null";
 pub fn detach_parent() -> ExitCode {
     let mut args = std::env::args_os();
     let name = args.next().unwrap_or_else(|| OsString::from("hastmon"));
-    ExitCode::from(start(&name, args))
+    ExitCode::from(start(&name, args, None))
 }
 
-/// The same with this name and these arguments; the exit code of the command.
-pub fn start(name: &OsString, args: impl Iterator<Item = OsString>) -> u8 {
-    match process::self_program().and_then(|program| start_and_wait(&program, name, args)) {
+/// The same with this name, these arguments and [`DEATHS`]; the exit code of the command.
+pub fn start(name: &OsString, args: impl Iterator<Item = OsString>, deaths: Option<u32>) -> u8 {
+    match process::self_program().and_then(|program| start_and_wait(&program, name, args, deaths)) {
         Ok(None) => sysexits::OK,
         Ok(Some(status)) => exit_code_of(status),
         Err(error) => {
@@ -57,6 +60,7 @@ fn start_and_wait(
     program: &Path,
     name: &OsString,
     args: impl Iterator<Item = OsString>,
+    deaths: Option<u32>,
 ) -> io::Result<Option<ExitStatus>> {
     let (mut ours, theirs) = UnixStream::pair()?;
     // Fits into the socket's buffer: it does not wait for a reader.
@@ -64,6 +68,7 @@ fn start_and_wait(
     let mut child = super::heap::as_usual(&mut Command::new(program))
         .arg0(name)
         .args(args)
+        .envs(deaths.map(|deaths| (DEATHS, deaths.to_string())))
         .stdin(Stdio::from(OwnedFd::from(theirs)))
         .spawn()?;
     // The command, and with it our copy of the child's end, is gone: the end of the child is the end of the stream.
@@ -148,7 +153,7 @@ mod tests {
         let Some(readiness) = Readiness::take().unwrap() else {
             let args = std::env::args_os().skip(1);
             let program = process::self_program().unwrap();
-            let outcome = start_and_wait(&program, &OsString::from("hastmon"), args).unwrap();
+            let outcome = start_and_wait(&program, &OsString::from("hastmon"), args, None).unwrap();
             std::process::exit(match outcome {
                 None => 0,
                 Some(status) => i32::from(exit_code_of(status)),

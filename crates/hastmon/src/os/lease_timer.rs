@@ -1,4 +1,4 @@
-//! The moment at which a worker that rests wakes by its lease: a timer of the system that the worker waits for, and that its main daemon moves on with
+//! The end of the permit of a worker: a timer of the system that the worker waits for, and that its main daemon alone moves on with
 //! each renewal. So a thousand workers sleep while their leases are renewed, and each wakes in time when that ends, whatever has become of the daemon.
 //! Decides nothing.
 //!
@@ -12,6 +12,7 @@ mod system {
     use std::io;
     use std::os::fd::{AsFd, OwnedFd};
 
+    use hastmon_core::lease::FOR_EVER;
     use hastmon_core::time::{Duration, Instant, look_after};
     use rustix::time::{
         Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec, timerfd_create, timerfd_gettime,
@@ -31,12 +32,12 @@ mod system {
         Ok(timerfd_create(TimerfdClockId::Boottime, TimerfdFlags::CLOEXEC | TimerfdFlags::NONBLOCK)?)
     }
 
-    /// The lease runs until `end`, and its holder wakes at `wake_at`.
+    /// The lease runs until `end`, and the timer rings a little before.
     ///
     /// # Errors
     /// The system refuses; the timer is as before.
-    pub fn move_on(timer: impl AsFd, wake_at: Instant, end: Instant) -> io::Result<()> {
-        let value = timespec(look_after(wake_at.since(clock::now())));
+    pub fn move_on(timer: impl AsFd, end: Instant) -> io::Result<()> {
+        let value = timespec(look_after(end.since(clock::now())));
         let end = Duration::from_nanos(end.as_nanos());
         timerfd_settime(
             timer,
@@ -62,15 +63,12 @@ mod system {
         pub fn end(&self) -> Option<Instant> {
             let Timespec { tv_sec, tv_nsec } = timerfd_gettime(&self.0).ok()?.it_interval;
             let span = Duration::new(tv_sec.try_into().ok()?, tv_nsec.try_into().ok()?);
-            Some(Instant::from_nanos(span.as_nanos().try_into().ok()?)).filter(|end| end.as_nanos() > 0)
-        }
-
-        /// See [`move_on`].
-        ///
-        /// # Errors
-        /// The same.
-        pub fn move_on(&self, wake_at: Instant, end: Instant) -> io::Result<()> {
-            move_on(&self.0, wake_at, end)
+            match i64::try_from(span.as_nanos()).ok()? {
+                0 => None,
+                // The most that the kernel keeps.
+                i64::MAX => Some(FOR_EVER),
+                ns => Some(Instant::from_nanos(ns.unsigned_abs())),
+            }
         }
 
         /// Waits until it rings. It may ring early: clocks are slewed.
@@ -100,7 +98,7 @@ mod system {
 
     /// # Errors
     /// Always.
-    pub fn move_on(_: impl AsFd, _: Instant, _: Instant) -> io::Result<()> {
+    pub fn move_on(_: impl AsFd, _: Instant) -> io::Result<()> {
         Err(io::ErrorKind::Unsupported.into())
     }
 
@@ -122,12 +120,6 @@ mod system {
 
         /// # Errors
         /// None.
-        pub const fn move_on(&self, _: Instant, _: Instant) -> io::Result<()> {
-            match *self {}
-        }
-
-        /// # Errors
-        /// None.
         pub async fn rings(&mut self) -> io::Result<()> {
             match *self {}
         }
@@ -137,6 +129,8 @@ mod system {
 #[cfg(all(test, target_os = "linux"))]
 mod tests {
     use std::time::Duration;
+
+    use hastmon_core::lease::FOR_EVER;
 
     use super::*;
     use crate::os::clock;
@@ -149,9 +143,11 @@ mod tests {
             assert_eq!(ours.end(), None);
             let ms = Duration::from_millis;
             let began = clock::now();
-            ours.move_on(began + ms(15), began + ms(30)).unwrap();
+            move_on(&theirs, FOR_EVER).unwrap();
+            assert_eq!(ours.end(), Some(FOR_EVER));
+            move_on(&theirs, began + ms(30)).unwrap();
             // Nobody looks at the clock in between.
-            move_on(&theirs, began + ms(300), began + Duration::from_nanos(400_000_007)).unwrap();
+            move_on(&theirs, began + Duration::from_nanos(400_000_007)).unwrap();
             ours.rings().await.unwrap();
             assert!(clock::now().since(began) >= ms(200));
             assert_eq!(ours.end(), Some(began + Duration::from_nanos(400_000_007)));

@@ -137,7 +137,7 @@ fn start_all(waiting: &Receiver<Job>) {
     for Job { mut command, runtime, started } in waiting {
         let _entered = runtime.enter();
         super::service::VARIABLES.iter().for_each(|name| _ = command.env_remove(name));
-        let _ = started.send(command.spawn());
+        let _ = started.send(command.env_remove(super::background::DEATHS).spawn());
     }
 }
 

@@ -49,6 +49,11 @@ impl Manager {
         Self { socket, is_watched: limit.is_some(), every, due: clock::now(), status: String::new() }
     }
 
+    /// Whether this process is a service of systemd, whose unit starts another one when it is killed.
+    pub fn restarts(&self) -> bool {
+        self.socket.is_some() && std::env::var_os("INVOCATION_ID").is_some()
+    }
+
     /// The daemon answers from now on; or again, after it has read its configuration.
     pub fn ready(&self) {
         self.tell("READY=1");

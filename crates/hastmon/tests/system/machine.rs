@@ -183,7 +183,7 @@ fn a_worker_and_its_daemon_that_may_start_no_process_go_on_when_they_may() {
         return;
     }
     let lab = pair().set("attempts", "2").loopback();
-    // Each time that its worker tries to connect, this name is looked up: in a thread, which counts as a process.
+    // Each time that the daemon tries to connect, this name is looked up: in a thread, which counts as a process.
     let text = lab.standard_config();
     lab.write_config(&text.replacen("\t\tremote ", "\t\tremote nowhere.invalid ", 1));
     start_as_nobody(&lab, "a");
@@ -204,7 +204,7 @@ fn a_worker_and_its_daemon_that_may_start_no_process_go_on_when_they_may() {
         "a",
         "[ERROR] [res] the script cannot be asked: the resource ran when it last answered and is left as it is",
     );
-    logged(&lab, "a", "cannot find the address of nowhere.invalid: Resource temporarily unavailable (os error 11)");
+
     no_limit_to_processes(old);
     lab.wait_status("a", "primary", "run");
     assert_undisturbed(&lab, &service);
@@ -212,6 +212,7 @@ fn a_worker_and_its_daemon_that_may_start_no_process_go_on_when_they_may() {
 
     let starters = [lab.pid("a"), lab.worker("a", FORKER).unwrap()];
     starters.iter().for_each(|pid| limit_processes(*pid, "1"));
+    logged(&lab, "a", "cannot find the address of nowhere.invalid: Resource temporarily unavailable (os error 11)");
     lab.write_config(&text);
     lab.signal("a", Signal::HUP);
     logged(&lab, "a", "[ERROR] the configuration stays as it was: Cannot read the configuration");
@@ -568,7 +569,7 @@ fn is_restarted_on_a_full_disk(end: impl FnOnce(&Lab)) {
     end(&lab);
     let enter = format!("exec nsenter -m -t {worker} \"$@\" -P {}", inside.display());
     lab.start_under("a", &["sh", "-c", &enter, "sh"]);
-    wait_for("the worker that has waited has ended", || !process::alive(worker));
+    wait_for("the worker is adopted", || lab.res("a").worker == Some(worker));
     lab.wait_status("a", "primary", "run");
     assert_eq!((lab.count("a", "stop res"), lab.count("a", "start res")), (0, 1), "{}", lab.log_text("a"));
 }

@@ -345,19 +345,15 @@ fn a_worker_that_is_killed_again_and_again_restarts_nothing() {
 // Stopped and continued
 
 #[test]
-fn a_main_daemon_that_stands_still_costs_its_service_nothing_and_goes_on() {
+fn under_a_main_daemon_that_stands_still_the_service_is_stopped_before_another_node_starts_it() {
     let lab = calm_trio().loopback();
     lab.run_standard();
-    let service = lab.services("a");
     process::freeze(lab.pid("a"));
-    // The watchdog hears nothing any more and complains; the secondary hears the primary's worker and stays what it is.
-    wait_for("the watchdog complains", || lab.res("w").complaints > 4);
-    logged(&lab, "b", "a takeover needs more than 3; staying secondary: a primary is connected");
+    lab.wait_status("b", "primary", "run");
+    lab.assert_never_two();
     lab.signal("a", Signal::CONT);
-    lab.wait_status("w", "watchdog", "run");
-    lab.wait_status("a", "primary", "run");
-    assert_eq!((lab.services("a"), lab.count("a", "start res"), lab.count("a", "stop res")), (service, 1, 0));
-    assert_eq!(lab.res("b").role, "secondary");
+    logged(&lab, "a", "giving up the role primary: no remote was connected and nobody polled");
+    lab.wait_status("a", "secondary", "stopped");
 }
 
 #[test]
@@ -366,7 +362,6 @@ fn a_worker_that_stands_still_for_a_while_is_told_of_and_goes_on() {
     lab.run_standard();
     let (service, worker) = (lab.services("a"), worker(&lab));
     process::freeze(worker);
-    logged(&lab, "b", "lost: no heartbeat for 400ms");
     logged(&lab, "a", "[WARNING] [res] the worker has said nothing for ");
     // It is asked of all the same.
     assert_eq!((lab.res("a").role.as_str(), lab.res("a").worker), ("primary", Some(worker)));
@@ -378,18 +373,14 @@ fn a_worker_that_stands_still_for_a_while_is_told_of_and_goes_on() {
 }
 
 #[test]
-fn a_worker_that_stands_still_for_too_long_stops_its_resource_before_another_node_starts_it() {
-    // Both know how long that is from their own settings: the other node has patience for longer than this test needs to end the freeze.
-    let lab = trio().on("a", "complaint_count 7").on("b", "complaint_count 25").loopback();
+fn a_worker_that_stands_still_for_too_long_is_replaced_and_its_service_goes_on() {
+    let lab = calm_trio().loopback();
     lab.run_standard();
-    let worker = worker(&lab);
-    process::freeze(worker);
-    logged(&lab, "a", "the worker has said nothing for");
-    process::signal(worker, Signal::CONT);
-    // Nobody may have heard of it for longer than it takes to be replaced.
-    logged(&lab, "a", "giving up the role primary: no remote was connected and nobody polled");
-    wait_for("one of them runs it", || lab.running("a") + lab.running("b") == 1 && lab.count("a", "down res") > 0);
-    lab.wait_status("w", "watchdog", "run");
+    let (service, old) = (lab.services("a"), worker(&lab));
+    process::freeze(old);
+    wait_for("another worker", || lab.res("a").worker.is_some_and(|new| new != old));
+    lab.wait_status("a", "primary", "run");
+    assert_eq!(lab.services("a"), service);
     lab.assert_never_two();
 }
 

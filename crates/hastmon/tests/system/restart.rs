@@ -37,14 +37,15 @@ fn assert_undisturbed(lab: &Lab, service_before: i32) {
 fn a_daemon_that_is_killed_again_and_again_costs_the_service_nothing() {
     let lab = running();
     let before = service(&lab);
+    let old = wait_some("there is a worker", || lab.worker("a", PRIMARY));
     for away in [0, 300, 1500].map(Duration::from_millis) {
-        let old = wait_some("there is a worker", || lab.worker("a", PRIMARY));
         lab.kill("a");
         pause(away);
         lab.start("a");
         lab.wait_status("a", "primary", "run");
-        wait_for("the worker that has waited has ended", || !process::alive(old));
-        assert_eq!(lab.workers("a"), [PRIMARY]);
+        assert_eq!(lab.res("a").worker, Some(old));
+        assert!(lab.workers("a").is_empty(), "no second one is started");
+        wait_for("the lease is renewed", || lab.res("a").says("lease").contains("3 of 3 votes"));
     }
     assert_undisturbed(&lab, before);
     assert!(lab.log_text("a").contains("it has run on while hastmon was started again"));
@@ -165,7 +166,7 @@ fn a_start_that_is_under_way_when_the_daemon_dies_is_let_end() {
     lab.kill("a");
     lab.start("a");
     let is_silent = || lab.log_text("a").contains("the worker has said nothing");
-    stays(Duration::from_secs(6), "the next worker waits for longer than the lease lasts", || !is_silent());
+    stays(Duration::from_secs(6), "it starts for longer than the lease lasts", || !is_silent());
     std::fs::write(lab.node_dir("a").join("go"), "").unwrap();
     lab.wait_status("a", "primary", "run");
     assert_eq!((lab.count("a", "begun"), lab.count("a", "stop res")), (1, 0));
@@ -181,7 +182,7 @@ fn restarted_in_a_start() -> Lab {
     lab.wait_call("a", "begun", 1);
     lab.kill("a");
     lab.start("a");
-    wait_for("a tells of it", || lab.ctl("a", &["explain", "res"]).stdout.contains("from before the restart holds"));
+    lab.wait_status("a", "primary", "starting");
     lab
 }
 

@@ -16,6 +16,12 @@ pub(crate) enum Fault {
     Boot(HostId),
     /// SIGKILL to the main daemon.
     KillDaemon(HostId),
+    /// The same in the midst of a turn, after so many more actions of this daemon or the next. Another one starts so much later.
+    CrashDaemon(HostId, usize, Duration),
+    /// `hastmonctl leave`; the next daemon starts so long after the end of this one.
+    Leave(HostId, Duration),
+    /// A daemon begins to start, finds what the last one has left, and hangs until [`StartDaemon`](Self::StartDaemon).
+    HangInStart(HostId),
     StartDaemon(HostId),
     /// SIGTERM to the main daemon.
     StopDaemon(HostId),
@@ -87,6 +93,9 @@ impl Fault {
         match self {
             Self::PowerLoss(_) => Some("power losses"),
             Self::KillDaemon(_) => Some("daemons killed"),
+            Self::CrashDaemon(..) => Some("crashes within a turn"),
+            Self::Leave(..) => Some("daemons that made way"),
+            Self::HangInStart(_) => Some("starts that hung"),
             Self::StopDaemon(_) => Some("daemons stopped"),
             Self::KillWorker(_) => Some("workers killed"),
             Self::Freeze(..) => Some("freezes"),

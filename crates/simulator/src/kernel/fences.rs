@@ -6,6 +6,10 @@ use std::time::Duration;
 
 use hastmon_core::hooks::Exit;
 use hastmon_core::lease::Voters;
+use hastmon_core::lease::record::Record;
+use hastmon_core::wire::bundle::{Bundle, Item};
+use hastmon_core::wire::nv::List;
+use hastmon_core::wire::peer::{self, Said};
 
 use crate::agenda::Time;
 use crate::kernel::faults::Fault;
@@ -39,7 +43,7 @@ pub(crate) enum Step {
 #[derive(Clone, Copy, Debug, Default)]
 struct Heard {
     last: Time,
-    /// The same, with what main daemons say for workers that rest.
+    /// The same, with what is repeated for a calm resource.
     alive: Time,
     /// The end of the last silence that was as long as a lease.
     after_silence: Option<Time>,
@@ -65,21 +69,31 @@ const STALE_BEATS: u32 = 3;
 const DRIFT_PARTS: u32 = 50;
 
 impl Kernel {
-    /// A process has read what another node says of the resource. (What main daemons say for workers that rest does not count: see `World::judge_fence`.)
-    pub(crate) fn note_heard(&mut self, end: EndId) {
+    /// A daemon has read a message of another one. What is only repeated for a calm resource shows no more than that it lives: see `World::judge_fence`.
+    pub(crate) fn note_read(&mut self, end: EndId, message: &List) {
         let Some((by, of)) = self.end(end).map(|end| (end.host, end.peer_host)) else { return };
+        self.fences.heard.entry((by, of)).or_default().alive = self.now;
+        for (_, item) in Bundle::decode(message).expect("all nodes know bundles").items {
+            let Item::Say(message) = item else { continue };
+            let message = List::decode(&message).expect("a daemon has encoded it");
+            if let Ok(said) = Said::decode(&message, "") {
+                self.whisper(by, "daemon", || format!("{of:?} says {said:?}"));
+                self.fences.stood.extend(matches!(said, Said::Beat { ask: Some(_), .. }).then_some(of));
+                self.note_heard(by, of);
+            } else if let Ok(answer) = peer::Heard::decode(&message) {
+                self.whisper(by, "daemon", || format!("{of:?} answers {answer:?}"));
+                self.note_heard(by, of);
+            }
+        }
+    }
+
+    fn note_heard(&mut self, by: HostId, of: HostId) {
         let (now, lease) = (self.now, self.lease_of(by));
         let heard = self.fences.heard.entry((by, of)).or_default();
         if now - heard.last >= lease {
             heard.after_silence = Some(now);
         }
-        (heard.last, heard.alive) = (now, now);
-    }
-
-    /// A main daemon has read anything.
-    pub(crate) fn note_alive(&mut self, end: EndId) {
-        let Some((by, of)) = self.end(end).map(|end| (end.host, end.peer_host)) else { return };
-        self.fences.heard.entry((by, of)).or_default().alive = self.now;
+        heard.last = now;
     }
 
     /// Whether a host has heard another one within a lease.
@@ -88,8 +102,9 @@ impl Kernel {
         heard.is_some_and(|heard| self.now - heard.alive < self.lease_of(by))
     }
 
-    pub(crate) fn note_stood(&mut self, host: HostId) {
-        self.fences.stood.insert(host);
+    /// A host that votes for itself stands, whether or not another one hears its question.
+    pub(crate) fn note_own_vote(&mut self, host: HostId, record: &Record) {
+        self.fences.stood.extend((record.holder == self.host(host).name).then_some(host));
     }
 
     fn lease_of(&self, host: HostId) -> Duration {
@@ -195,7 +210,7 @@ impl Kernel {
         let lease_of = |by| if by == host { its_lease } else { self.lease_of_witness(by) };
         let misses = |by: &&HostId| {
             let heard = self.fences.heard.get(&(**by, target)).copied().unwrap_or_default();
-            // A worker whose daemon was replaced may have heard it a little later than the one that decides.
+            // A daemon that was replaced may have heard it a little later than the one that decides.
             let is_silent = self.now - heard.last + resource.heartbeat_interval / 2 >= lease_of(**by);
             **by != target && (is_silent || self.is_heard_again(**by, target))
         };

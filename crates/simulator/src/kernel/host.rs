@@ -4,10 +4,12 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use hastmon_core::config::{Config, DEFAULT_MAX_HOOKS};
+use hastmon_core::lease::FOR_EVER;
 use hastmon_core::lease::record::Record;
 use hastmon_core::pause::PauseRecord;
+use hastmon_core::roles::Roles;
 use hastmon_core::started::Started;
-use hastmon_core::succession::{Bequest, Waiting};
+use hastmon_core::succession::Found;
 use hastmon_core::time::{Instant, look_after};
 
 use crate::agenda::Time;
@@ -35,16 +37,20 @@ pub(crate) struct Host {
     pub(crate) daemon: Option<Pid>,
     /// The worker that may act here; others wait for its end.
     pub(crate) lock: Option<Pid>,
-    /// What the worker that has it waits with, when its daemon is gone.
-    pub(crate) waiting: Option<Waiting>,
-    /// What the last one that had it has left. A loss of power does not remove it: it may lie on a disk.
-    pub(crate) bequest: Option<Bequest>,
-    /// That one was killed, and had no daemon to remove its lock.
+    /// The last one that had it was killed, and had no daemon to remove its lock.
     pub(crate) is_lock_left: bool,
     /// What a worker has noted as running.
     pub(crate) noted: Option<Started>,
     /// The daemon has found a note whose worker was still there: its first worker reads that.
     pub(crate) is_note_read: bool,
+    /// Its daemon, or the next one, dies after so many more actions, and is away for so long.
+    pub(crate) crash: Option<(usize, Duration)>,
+    /// Its daemon is about to end, and the next one starts so much later.
+    pub(crate) back_after: Option<Duration>,
+    /// What a daemon has noted that has made way for the next one.
+    pub(crate) roles: Roles,
+    /// What a daemon has found that hangs in its start.
+    pub(crate) found: Option<Found>,
     /// The resource runs.
     pub(crate) runs: bool,
     pub(crate) mood: Mood,
@@ -111,8 +117,10 @@ impl Host {
             deferred: Vec::new(),
             daemon: None,
             lock: None,
-            waiting: None,
-            bequest: None,
+            crash: None,
+            back_after: None,
+            roles: Roles::default(),
+            found: None,
             is_lock_left: false,
             noted: None,
             is_note_read: false,
@@ -128,6 +136,14 @@ impl Host {
 }
 
 impl Host {
+    /// Whether its daemon dies before the next action.
+    pub(crate) fn crashes(&mut self) -> bool {
+        let Some((left, away)) = self.crash else { return false };
+        self.crash = left.checked_sub(1).map(|left| (left, away));
+        self.back_after = self.back_after.or((left == 0).then_some(away));
+        left == 0
+    }
+
     /// The administrator adds or removes a node.
     ///
     /// `edition`: the number of the change; a later one is not undone.
@@ -204,7 +220,7 @@ impl Clock {
 
     /// When the program's alarm rings that is set now for the moment at which this clock shows `shown`.
     pub(crate) fn rings(self, now: Time, shown: Instant) -> Option<Time> {
-        if self.slew_ppm == 0 {
+        if self.slew_ppm == 0 || shown == FOR_EVER {
             return self.when(shown);
         }
         let mut at = now;

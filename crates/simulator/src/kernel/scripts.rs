@@ -31,7 +31,7 @@ pub(crate) struct Script {
     /// It has done to the resource what it was called for.
     done: bool,
     ended: bool,
-    /// A main daemon has called it, for a worker that rests. Those go with it, and nobody looks for them.
+    /// A main daemon has called it, for a calm resource. Those go with it, and nobody looks for them.
     is_check: bool,
 }
 

@@ -20,7 +20,7 @@ impl World {
     pub(super) fn would_abandon(&self, fault: &Fault) -> bool {
         let (Fault::KillDaemon(host) | Fault::KillWorker(host) | Fault::StopDaemon(host)) = fault else { return false };
         let daemon = self.kernel.host(*host).daemon.is_some();
-        let attended = self.workers(*host).any(|worker| worker.daemon.is_some());
+        let attended = self.workers(*host).any(|worker| self.kernel.is_attended(*host, worker.pid));
         let busy = self.kernel.host(*host).runs || self.kernel.is_starting(*host);
         match fault {
             Fault::KillWorker(_) => !daemon || self.kernel.is_starting(*host),
@@ -33,9 +33,10 @@ impl World {
         let able = |pid: &Pid| !self.frozen.contains_key(pid);
         let (host, hits_daemon, hits_workers) = match fault {
             Fault::KillWorker(host) | Fault::Freeze(host, Whom::Workers) => (*host, false, true),
-            Fault::KillDaemon(host) | Fault::StopDaemon(host) | Fault::Freeze(host, Whom::Daemon) => {
-                (*host, true, false)
-            }
+            Fault::KillDaemon(host)
+            | Fault::StopDaemon(host)
+            | Fault::Leave(host, _)
+            | Fault::Freeze(host, Whom::Daemon) => (*host, true, false),
             // They are short: both are back soon.
             Fault::Freeze(host, Whom::All) | Fault::Pause(host) => (*host, true, true),
             // With all records at once nobody knows of a lease that may still run, and a vote that is kept binds for longer than a voter waits.
@@ -64,8 +65,8 @@ impl World {
             _ => return false,
         };
         let busy = self.kernel.host(host).runs || self.kernel.is_starting(host);
-        let daemon = self.daemon_of(host).is_some_and(|pid| able(&pid));
-        let worker = self.workers(host).any(|worker| worker.daemon.is_some() && able(&worker.pid));
+        let daemon = self.daemon_of(host).is_some_and(|pid| able(&pid)) && self.kernel.host(host).back_after.is_none();
+        let worker = self.workers(host).any(|worker| able(&worker.pid));
         let paused = self.kernel.host(host).paused;
         match (hits_daemon, hits_workers) {
             (true, true) => paused || (busy && !(daemon && worker)),

@@ -6,7 +6,6 @@ use hastmon_core::types::Role;
 use hastmon_core::wire::request::Request;
 
 use super::{Process, World};
-use crate::daemon_process::DaemonProcess;
 use crate::kernel::Happening;
 use crate::kernel::faults::{Fault, Whom};
 use crate::kernel::host::{LATENESS, RESOURCE};
@@ -35,18 +34,17 @@ impl World {
         match fault {
             Fault::PowerLoss(host) => self.lose_power(host),
             Fault::Boot(host) => self.boot(host),
-            Fault::KillDaemon(host) => self.daemon_of(host).into_iter().for_each(|pid| self.kill(pid)),
+            Fault::KillDaemon(host) => self.kill_daemon(host),
+            Fault::CrashDaemon(host, actions, away) => self.kernel.host_mut(host).crash = Some((actions, away)),
+            Fault::Leave(host, away) => self.ask_to_leave(host, away),
+            Fault::HangInStart(host) => self.search(host),
             Fault::StartDaemon(host) => self.start_daemon(host),
             Fault::StopDaemon(host) => self.tell_daemon(host, Happening::Terminate),
             Fault::KillWorker(host) => self.newest_worker(host).into_iter().for_each(|pid| self.kill(pid)),
             Fault::Freeze(host, whom) => self.freeze(host, whom),
             Fault::Thaw(host) => self.thaw(host),
             Fault::Pause(host) => self.pause(host),
-            Fault::Stun(host) => {
-                let now = self.now();
-                self.pause(host);
-                self.kernel.host_mut(host).stunned.get_or_insert(now);
-            }
+            Fault::Stun(host) => self.stun(host),
             Fault::Resume(host) => self.resume(host),
             Fault::Slew(host, ppm) => self.kernel.host_mut(host).clock.slew_ppm = ppm,
             Fault::Cut(from, to) => self.kernel.cut(from, to),
@@ -161,8 +159,8 @@ impl World {
         let lost = self.kernel.host_mut(host);
         lost.deferred.clear();
         lost.stunned = None;
-        lost.noted = None;
-        (lost.up, lost.paused, lost.daemon, lost.lock, lost.waiting) = (false, false, None, None, None);
+        (lost.noted, lost.back_after, lost.roles) = Default::default();
+        (lost.up, lost.paused, lost.daemon, lost.lock, lost.found) = (false, false, None, None, None);
         self.kernel.set_runs(host, false, "no power");
     }
 
@@ -172,14 +170,6 @@ impl World {
             self.kernel.gain_power(host);
         }
         self.start_daemon(host);
-    }
-
-    fn start_daemon(&mut self, host: HostId) {
-        if self.kernel.host(host).up && self.daemon_of(host).is_none() {
-            let pid = Pid(self.kernel.new_id());
-            let daemon = DaemonProcess::start(&mut self.kernel, pid, host);
-            self.processes.insert(pid, Process::Daemon(Box::new(daemon)));
-        }
     }
 
     fn freeze(&mut self, host: HostId, whom: Whom) {
@@ -211,6 +201,12 @@ impl World {
     fn pause(&mut self, host: HostId) {
         self.kernel.host_mut(host).paused = self.kernel.host(host).up;
         self.kernel.count_running();
+    }
+
+    fn stun(&mut self, host: HostId) {
+        let now = self.now();
+        self.pause(host);
+        self.kernel.host_mut(host).stunned.get_or_insert(now);
     }
 
     pub(super) fn resume(&mut self, host: HostId) {

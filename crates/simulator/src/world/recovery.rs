@@ -16,6 +16,7 @@ impl World {
         self.kernel.trace.tell(self.kernel.now, "####", || "all faults end".to_string());
         let hosts: Vec<HostId> = (0..self.kernel.hosts.len()).map(HostId).collect();
         for host in &hosts {
+            self.kernel.host_mut(*host).crash = None;
             self.resume(*host);
             self.thaw(*host);
             self.kernel.host_mut(*host).mood = Mood::good();

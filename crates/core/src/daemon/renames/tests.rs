@@ -5,11 +5,11 @@ use alloc::string::ToString;
 use crate::daemon::Action;
 use crate::lease::Kind;
 use crate::supervisor::WorkerExit;
+use crate::tenure::Farewell;
 use crate::testing::lease::lease_config;
 use crate::testing::supervised::of;
 use crate::testing::{DaemonBench, RESOURCE, s};
 use crate::types::{Role, State};
-use crate::worker::Farewell;
 
 #[test]
 fn a_new_name_for_the_same_script_gets_no_vote_before_the_old_one_has_ended() {

@@ -2,7 +2,7 @@
 
 extern crate std;
 
-use crate::worker::{LinkId, RemoteReport, Report};
+use crate::tenure::{Finding, RemoteReport, Report, SessionId};
 use alloc::vec;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,6 +11,7 @@ use std::sync::OnceLock;
 use super::super::*;
 use crate::event::GiveUp;
 use crate::supervisor::MAX_HALF_OPEN;
+use crate::tenure::Farewell;
 use crate::testing::lease::report_of;
 use crate::testing::{DaemonBench, config_of};
 use crate::time::Duration;
@@ -18,7 +19,6 @@ use crate::types::{Role, State};
 use crate::wire::nv::List;
 use crate::wire::request::{Request, Via};
 use crate::wire::session::Answer;
-use crate::worker::Farewell;
 use alloc::boxed::Box;
 use alloc::string::ToString;
 use proptest::prelude::*;
@@ -120,7 +120,7 @@ struct Fuzz {
     tokens: BTreeMap<ConnId, [u8; 16]>,
     /// The token with which the newest caller came.
     shown: Option<(ConnId, [u8; 16])>,
-    links: Vec<LinkId>,
+    links: Vec<SessionId>,
     /// Workers that have not ended, with their resource and role.
     workers: BTreeMap<WorkerId, (String, Role)>,
     all_workers: Vec<WorkerId>,
@@ -170,12 +170,12 @@ impl Fuzz {
                 let remotes = vec![RemoteReport::Connected(true)];
                 Input::Worker(
                     worker(at),
-                    ToDaemon::Report(Box::new(Report { attempts: 1, remotes, ..report_of(State::ALL[state], None) })),
+                    Finding::Report(Box::new(Report { attempts: 1, remotes, ..report_of(State::ALL[state], None) })),
                 )
             }
             Step::PrimaryGone(at, link) => {
-                let link = self.links.iter().rev().nth(link).copied().unwrap_or(LinkId(0));
-                Input::Worker(worker(at), ToDaemon::PrimaryGone(link))
+                let link = self.links.iter().rev().nth(link).copied().unwrap_or(SessionId(0));
+                Input::Worker(worker(at), Finding::PrimaryGone(link))
             }
             Step::Exits(at, how) => {
                 let id = worker(at);
@@ -247,7 +247,7 @@ impl Fuzz {
                     }
                 }
                 Action::Close(conn) => assert!(self.open.remove(conn).is_some(), "closed twice"),
-                Action::StartWorker { id, assignment } => {
+                Action::Assigned { id, assignment } => {
                     let name = &assignment.resource.name;
                     assert!(self.workers.values().all(|(of, _)| of != name), "two workers for {name}");
                     assert!(!self.all_workers.contains(id));
@@ -271,15 +271,19 @@ impl Fuzz {
                 | Action::Tell { .. }
                 | Action::Record { .. }
                 | Action::RecordPause { .. }
-                | Action::OpenTrunk(..)
-                | Action::SayOnTrunk { .. }
-                | Action::CloseTrunk(_)
+                | Action::OpenLink(..)
+                | Action::SayOnLink(..)
+                | Action::CloseLink(_)
                 | Action::Check(..)
-                | Action::Carry { .. }
+                | Action::Deadline(..)
+                | Action::AdoptWorker(..)
                 | Action::Fence { .. }
                 | Action::EndFence { .. }
                 | Action::EndCheck(_) => panic!("{action:?} among originals"),
-                Action::Leave => {}
+                Action::StartWorker { .. } | Action::Brief(..) | Action::Original(..) => {
+                    panic!("{action:?} without a tenure")
+                }
+                Action::Leave | Action::Statuses(..) => {}
                 Action::Exit => {
                     assert_eq!(at + 1, actions.len(), "the end comes last");
                     assert!(self.workers.is_empty() && self.stopping);

@@ -5,7 +5,7 @@ use crate::testing::lease::report_of;
 
 fn report(bench: &mut DaemonBench, report: Report) {
     let id = bench.worker();
-    bench.give(Input::Worker(id, ToDaemon::Report(Box::new(report))));
+    bench.give(Input::Worker(id, Finding::Report(Box::new(report))));
 }
 
 #[test]
@@ -33,7 +33,7 @@ fn a_watchdog_tells_roles_states_and_its_own_complaints() {
     let remotes =
         vec![RemoteReport::Polled(Some(Role::Primary), State::Run), RemoteReport::Polled(None, State::Unknown)];
     report(&mut bench, Report { remotes, ..report_of(State::Run, None) });
-    (0..7).for_each(|_| bench.give(Input::Worker(bench.worker(), ToDaemon::Complained)));
+    (0..7).for_each(|_| bench.give(Input::Worker(bench.worker(), Finding::Complained)));
     let conn = bench.control(&Request::Status { resources: names(&[RESOURCE]) });
     let Reply::Entries(entries) = status_of(&bench, conn) else { panic!() };
     let status = entries[0].outcome.clone().unwrap();
@@ -96,17 +96,6 @@ fn a_primary_hears_that_it_was_polled_from_the_network_but_not_of_hastmonctl() {
         bench.poll(WATCHDOG, RESOURCE);
         assert_eq!(bench.orders(), [], "{role}");
     }
-}
-
-#[test]
-fn however_often_a_primary_is_polled_it_hears_so_four_times_in_a_heartbeat() {
-    let mut bench = DaemonBench::new("role_on_start primary");
-    bench.take();
-    for _ in 0..1000 {
-        bench.poll(WATCHDOG, RESOURCE);
-        bench.wait(ms(1));
-    }
-    assert_eq!(bench.orders(), [const { Order::Polled }; 4]);
 }
 
 #[test]

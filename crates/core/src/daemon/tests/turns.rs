@@ -3,10 +3,10 @@
 
 use super::*;
 use crate::lease::{Grant, Release, Terms};
+use crate::tenure::LeaseReport;
 use crate::testing::lease::report_of;
 use crate::types::State;
 use crate::wire::peer::{Heard, Said};
-use crate::worker::LeaseReport;
 use alloc::format;
 
 /// Resources `r0`, `r1` and so on, each with its settings.
@@ -68,14 +68,14 @@ fn released(bench: &mut DaemonBench, name: &str) {
 fn report(bench: &mut DaemonBench, name: &str, state: State, attempts: u32) {
     let id = worker(bench, name);
     let report = Report { attempts, ..report_of(state, None) };
-    bench.give(Input::Worker(id, ToDaemon::Report(Box::new(report))));
+    bench.give(Input::Worker(id, Finding::Report(Box::new(report))));
 }
 
 /// The lease is won, and the primary's worker begins to start the resource.
 fn wins(bench: &mut DaemonBench, name: &str) {
     let terms = Terms::with_stop(s(3), s(1));
     let id = worker(bench, name);
-    bench.give(Input::Worker(id, ToDaemon::Won(Grant { epoch: 1, until: bench.now + s(3), terms })));
+    bench.give(Input::Worker(id, Finding::Won(Grant { epoch: 1, until: bench.now + s(3), terms })));
     assert_eq!(of(bench, name).role(), Role::Primary);
     bench.give(Input::WorkerExited(id, WorkerExit::Farewell(Farewell::AsOrdered)));
     report(bench, name, State::Starting, 1);
@@ -351,7 +351,7 @@ fn what_waits_for_its_turn_elsewhere_is_left_there_while_the_turns_go_on() {
     let awaits = |bench: &mut DaemonBench, name: &str, turn_awaited: bool| {
         let lease = LeaseReport { turn_awaited, in_reach: 3, voters: 3, ..LeaseReport::default() };
         let id = worker(bench, name);
-        bench.give(Input::Worker(id, ToDaemon::Report(Box::new(report_of(State::Stopped, Some(lease))))));
+        bench.give(Input::Worker(id, Finding::Report(Box::new(report_of(State::Stopped, Some(lease))))));
     };
     let ids = ["r0", "r1", "r2"].map(|name| worker(&bench, name));
     ids.into_iter().for_each(|id| bench.give(Input::WorkerStarted(id, 4711)));

@@ -4,8 +4,9 @@ use super::*;
 use crate::config::Address;
 use crate::originals::action::OriginalAction;
 use crate::originals::input::OriginalInput;
+use crate::tenure::Order;
+use crate::testing::worker::{Action, Input};
 use crate::testing::{B, Bench, C, address, ms, resource, s};
-use crate::worker::{Action, Order};
 use alloc::boxed::Box;
 use alloc::string::ToString;
 use alloc::vec;
@@ -30,7 +31,7 @@ fn complaints(bench: &mut Bench) -> Vec<(core::time::Duration, Address)> {
 
 /// Complaints that the main daemon was told of since the last look.
 fn count(bench: &Bench) -> usize {
-    bench.actions.iter().filter(|(_, action)| *action == Action::Tell(ToDaemon::Complained)).count()
+    bench.actions.iter().filter(|(_, action)| *action == Action::Tell(Finding::Complained)).count()
 }
 
 #[test]
@@ -106,10 +107,7 @@ fn a_silent_primary_costs_one_complaint_in_each_heartbeat() {
             // The process of the worker tells each poll of B that has had its time.
             let (link, since) = asked[asked.len() - 1];
             if bench.now.since(since) == timeout {
-                bench.give(crate::worker::Input::Original(OriginalInput::Polled {
-                    link,
-                    answer: Err("no answer".to_string()),
-                }));
+                bench.give(Input::Original(OriginalInput::Polled { link, answer: Err("no answer".to_string()) }));
             }
             for (_, action) in bench.actions.clone() {
                 match action {
@@ -118,7 +116,7 @@ fn a_silent_primary_costs_one_complaint_in_each_heartbeat() {
                     }
                     Action::Original(OriginalAction::Poll(link, _)) => {
                         let answer = Ok((Role::Secondary, State::Stopped));
-                        bench.give(crate::worker::Input::Original(OriginalInput::Polled { link, answer }));
+                        bench.give(Input::Original(OriginalInput::Polled { link, answer }));
                     }
                     _ => {}
                 }
@@ -136,10 +134,7 @@ fn an_answer_that_comes_late_counts_for_the_round_that_it_comes_in() {
     let slow = bench.link(B);
     bench.wait(s(1));
     assert_eq!(complaints(&mut bench).len(), 1);
-    bench.give(crate::worker::Input::Original(OriginalInput::Polled {
-        link: slow,
-        answer: Ok((Role::Primary, State::Run)),
-    }));
+    bench.give(Input::Original(OriginalInput::Polled { link: slow, answer: Ok((Role::Primary, State::Run)) }));
     assert_eq!(bench.state(), State::Unknown);
     bench.wait(s(1));
     assert_eq!((complaints(&mut bench), bench.state()), (Vec::new(), State::Run));
@@ -150,7 +145,7 @@ fn a_watchdog_that_wakes_late_begins_anew_instead_of_complaining() {
     let mut bench = watchdog();
     bench.polled(C, STANDS_BY);
     bench.freeze(s(5));
-    bench.give(crate::worker::Input::Timer);
+    bench.give(Input::Timer);
     assert_eq!(count(&bench), 0);
     assert!(bench.told().contains(&Event::WokeLate { by: s(4) }));
     assert_eq!(bench.worker.next_deadline(), Some(bench.now + s(1)));
@@ -173,7 +168,7 @@ fn a_timer_that_is_a_little_late_is_no_reason_for_doubt() {
     let mut bench = watchdog();
     bench.polled(C, STANDS_BY);
     bench.freeze(ms(1_500));
-    bench.give(crate::worker::Input::Timer);
+    bench.give(Input::Timer);
     assert_eq!(count(&bench), 1);
 }
 
@@ -204,8 +199,8 @@ fn why_a_remote_does_not_answer_is_told_once_until_it_changes() {
 fn an_answer_to_an_unknown_poll_changes_nothing() {
     let mut bench = watchdog();
     bench.take();
-    bench.give(crate::worker::Input::Original(OriginalInput::Polled {
-        link: LinkId(4711),
+    bench.give(Input::Original(OriginalInput::Polled {
+        link: SessionId(4711),
         answer: Ok((Role::Primary, State::Run)),
     }));
     assert_eq!(bench.take(), []);
@@ -218,10 +213,7 @@ fn new_settings_take_effect_at_once_and_answers_of_removed_remotes_are_ignored()
     bench.polled(C, STANDS_BY);
     bench.take();
     bench.order(Order::Reconfigure(Box::new(resource("remote tcp4://10.0.0.3"))));
-    bench.give(crate::worker::Input::Original(OriginalInput::Polled {
-        link: b,
-        answer: Ok((Role::Primary, State::Run)),
-    }));
+    bench.give(Input::Original(OriginalInput::Polled { link: b, answer: Ok((Role::Primary, State::Run)) }));
     bench.wait(s(1));
     assert_eq!(complaints(&mut bench), [(s(1), address(C))]);
     assert_eq!(bench.report.unwrap().remotes.len(), 1);

@@ -5,13 +5,14 @@ use alloc::vec::Vec;
 
 use crate::daemon::{Daemon, PeerProtocol};
 use crate::event::Event;
-use crate::succession::{Found, Waiting};
+use crate::succession::Found;
 use crate::supervisor::WorkerExit;
+use crate::tenure::{LeaseReport, Order};
 use crate::testing::lease::lease_config;
+use crate::testing::lease::waiting;
 use crate::testing::supervised::{held, of, wait};
 use crate::testing::{DaemonBench, RESOURCE, ms, s};
 use crate::types::{Role, State};
-use crate::worker::{LeaseReport, Order};
 
 fn noted(script: &str) -> crate::succession::Left {
     crate::succession::Left { runs: script.into(), is_in_hand: false }
@@ -85,13 +86,7 @@ fn a_script_of_before_is_called_with_kill_only_if_its_own_file_has_said_that_it_
 fn what_has_left_the_file_is_not_stopped_beside_what_has_run_on_and_may_be_the_same() {
     let config = lease_config(&["b", "c"], "", "exec /r");
     let mut bench = DaemonBench::without_record(config.clone());
-    let waiting = Waiting {
-        until: bench.now + s(3),
-        is_forced: false,
-        budget: crate::lease::Budget { span: s(1), kills: false },
-        program: "/r".into(),
-        counts: Default::default(),
-    };
+    let waiting = waiting(bench.now + s(3), "/r", false);
     let (left, waiting) = ([("renamed".to_string(), noted("/r"))].into(), [(RESOURCE.to_string(), waiting)].into());
     (bench.daemon, bench.actions) =
         Daemon::with_found(bench.now, config, PeerProtocol::Lease, 1, Found { left, waiting, ..Found::default() });
@@ -139,7 +134,7 @@ fn the_worker_after_one_that_has_died_is_told_what_end_the_voters_were_promised(
     bench.take();
     bench.worker_exits(WorkerExit::Signal(9));
     let [(_, next)] = &bench.started()[..] else { panic!("{:?}", bench.actions) };
-    assert_eq!(next.lease.as_ref().map(|part| (part.promised, part.has_met)), Some((promised, false)));
+    assert_eq!(next.lease.as_ref().map(|part| part.promised), Some(promised));
 }
 
 #[test]

@@ -6,10 +6,10 @@ use crate::event::Event;
 use crate::hooks::Exit;
 use crate::lease::{Ask, Kind};
 use crate::supervisor::standby::standby;
+use crate::tenure::LeaseReport;
 use crate::testing::lease::{alone, with_partner};
 use crate::testing::{DaemonBench, RESOURCE, ms, s};
 use crate::types::{Role, State};
-use crate::worker::LeaseReport;
 
 /// One of two hosts whose primary has fallen silent, at the moment at which the fence script is called.
 fn fencing() -> DaemonBench {
@@ -34,7 +34,7 @@ fn the_last_word_of_the_other_one_does_not_count_where_three_nodes_are_still_in_
         bench.set_role(Role::Secondary);
         let b = bench.peer("b", Role::Secondary, 100, State::Stopped);
         bench.said(b, &crate::wire::peer::Said::Fenced { node: "b".to_string(), epoch: 3 });
-        let stands_in = bench.orders().iter().any(|order| matches!(order, crate::worker::Order::Fenced { .. }));
+        let stands_in = bench.orders().iter().any(|order| matches!(order, crate::tenure::Order::Fenced { .. }));
         assert_eq!(stands_in, in_force.len() == 2);
     }
 }
@@ -165,7 +165,7 @@ fn a_host_whose_daemon_turns_the_worker_away_is_not_turned_off_until_it_is_silen
 fn a_stop_that_works_only_later_frees_the_own_vote_of_one_of_two_hosts() {
     let mut bench = DaemonBench::bound_to_b("fence /off", s(0), false);
     let ask = Ask { voters: with_partner().in_force[0].1, hold: s(60), ..DaemonBench::ask_of("a", Kind::Renew, 3) };
-    bench.give(Input::Worker(bench.worker(), crate::worker::ToDaemon::Ask(ask)));
+    bench.give(Input::Worker(bench.worker(), crate::tenure::Finding::Ask(ask)));
     for (state, is_bound) in [(State::Failed, true), (State::Stopped, false)] {
         bench.reports(state, Some(with_partner()));
         assert_eq!(bench.daemon.resources()[0].peers().bound(bench.now).is_some(), is_bound, "{state}");

@@ -1,81 +1,84 @@
-//! Workers that say nothing.
+//! Guardians that do not answer.
+
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
 
 use super::LONGEST_START;
-use crate::daemon::Action;
+use crate::daemon::{Action, Daemon, Input, PeerProtocol};
 use crate::event::{Event, WorkerFault};
-use crate::supervisor::WorkerExit;
+use crate::guardian::Account;
+use crate::succession::Found;
 use crate::supervisor::process::end_budget;
 use crate::testing::lease::lease_config;
-use crate::testing::supervised::{held, of, wait};
+use crate::testing::net::{A, B, C, Net, file};
+use crate::testing::supervised::of;
 use crate::testing::{DaemonBench, ms, s};
-use crate::types::{Role, State};
-use crate::worker::LeaseReport;
+use crate::types::Role;
+
+fn is_killed(net: &Net, at: usize) -> bool {
+    net.told(at).contains(&&Event::WorkerKilled(WorkerFault::Silent))
+}
+
+/// Freezes a guardian, and waits until it owes an answer.
+fn freeze(net: &mut Net, at: usize) {
+    net.forget();
+    net.freeze(at, "r");
+    net.until(s(20), |net| net.count(at, |action| matches!(action, Action::Brief(..))) > 0);
+}
+
+/// A whole daemon whose guardian has no process yet.
+fn primary() -> DaemonBench {
+    let (mut bench, found) = (DaemonBench::new(""), Found { is_whole: true, ..Found::default() });
+    let config = lease_config(&["b", "c"], "role_on_start primary", "");
+    (bench.daemon, _) = Daemon::with_found(bench.now, config, PeerProtocol::Lease, 1, found);
+    bench.take();
+    bench
+}
+
+fn kills(bench: &DaemonBench) -> usize {
+    bench.actions.iter().filter(|action| matches!(action, Action::KillWorker(_))).count()
+}
 
 #[test]
 fn a_primarys_worker_that_is_frozen_is_killed_before_its_lease_ends() {
-    let mut bench = of(Role::Primary, "", "");
-    let killed = |bench: &DaemonBench| bench.actions.iter().any(|action| matches!(action, Action::KillWorker(_)));
-    bench.worker_begins();
-    wait(&mut bench, 5, State::Run);
-    assert!(!killed(&bench));
-    bench.wait(ms(2_499));
-    assert!(!killed(&bench));
-    bench.wait(ms(1));
-    assert!(killed(&bench));
-    assert!(bench.told().contains(&Event::WorkerKilled(WorkerFault::Silent)));
-    bench.take();
-    bench.wait(s(20));
-    assert!(!killed(&bench), "once is enough, however long it takes to be gone");
-    bench.worker_exits(WorkerExit::Signal(9));
-    bench.wait(ms(1));
-    assert_eq!(bench.started().len(), 1, "another one takes its place at once");
-    bench.worker_begins();
-    wait(&mut bench, 1, State::Run);
-    bench.take();
-    bench.wait(ms(2_500));
-    assert!(killed(&bench), "the next one, too");
+    let mut net = Net::calm(&["r"]);
+    for _ in 0..2 {
+        freeze(&mut net, A);
+        assert_eq!(net.until(s(20), |net| is_killed(net, A)), s(10));
+        net.until(ms(1), |net| net.count(A, |action| matches!(action, Action::StartWorker { .. })) == 1);
+        net.wait(s(60));
+        net.assert_undisturbed();
+    }
 }
 
 #[test]
 fn a_silent_worker_that_is_one_of_many_has_until_a_while_after_the_end_of_its_lease() {
-    for (others, is_killed_early) in [(0, true), (40, false)] {
-        let mut config = lease_config(&["b", "c"], "", "");
-        let first = config.resources[0].clone();
-        let other = |at| crate::config::Resource { name: alloc::format!("other{at}"), ..first.clone() };
-        config.resources.extend((0..others).map(other));
-        let mut bench = DaemonBench::without_record(config);
-        bench.set_role(Role::Primary);
-        bench.worker_begins();
-        let lease = LeaseReport { runs_until: Some(bench.now + s(2)), ..held(&bench) };
-        bench.reports(State::Run, Some(lease));
-        let killed = |bench: &DaemonBench| bench.actions.iter().any(|action| matches!(action, Action::KillWorker(_)));
-        bench.wait(ms(1_999));
-        assert_eq!(killed(&bench), is_killed_early, "beside {others}");
+    for others in [0, 40] {
+        let names: Vec<String> = (0..others).map(|at| format!("other{at}")).collect();
+        let mut net = Net::calm(&names.iter().map(String::as_str).chain(["r"]).collect::<Vec<_>>());
+        let until = net.permit_ends("r");
+        net.freeze(A, "r");
+        net.cut_off(A);
+        net.until(s(4), |net| is_killed(net, A));
         // When all have lost their leases at once they are late, and those in their places would stop too late.
-        let budget = first.last_budget();
-        bench.wait(budget / 4);
-        assert_eq!(killed(&bench), is_killed_early, "beside {others}");
-        bench.wait(ms(2));
-        assert!(killed(&bench), "beside {others}");
+        assert_eq!(net.now, if others == 0 { until - ms(250) } else { until + ms(250) });
+        net.until(ms(250), |net| !net.runs(A, "r"));
     }
 }
 
 #[test]
 fn a_reload_is_no_sign_of_life_of_a_worker_that_is_frozen() {
-    let mut bench = of(Role::Primary, "", "heartbeat_interval 0.1");
-    bench.worker_begins();
-    let lease = LeaseReport { runs_until: Some(bench.now + ms(300)), ..held(&bench) };
-    bench.reports(State::Run, Some(lease));
-    bench.wait(ms(301));
-    bench.reload(lease_config(&["b", "c"], "", "heartbeat_interval 0.1 start_timeout 7"));
-    bench.wait(ms(10));
-    assert!(bench.told().contains(&Event::WorkerKilled(WorkerFault::Silent)), "at the end of its lease");
+    let mut net = Net::calm(&["r"]);
+    freeze(&mut net, A);
+    net.wait(ms(9_900));
+    net.reload(A, &file(&["r start_timeout 7"]));
+    net.until(ms(100), |net| is_killed(net, A));
 }
 
 #[test]
 fn a_primarys_worker_that_waits_for_its_process_is_not_killed_and_not_called_silent() {
-    let mut bench = of(Role::Primary, "", "");
-    let killed = |bench: &DaemonBench| bench.actions.iter().any(|action| matches!(action, Action::KillWorker(_)));
+    let mut bench = primary();
     bench.wait(LONGEST_START - ms(1));
     assert_eq!(bench.told(), []);
     bench.wait(ms(1));
@@ -85,57 +88,72 @@ fn a_primarys_worker_that_waits_for_its_process_is_not_killed_and_not_called_sil
         "something keeps it from being started"
     );
     bench.wait(s(60));
-    assert!(!killed(&bench), "another one would wait again");
+    assert_eq!(kills(&bench), 0, "another one would wait again");
     bench.worker_begins();
-    wait(&mut bench, 1, State::Run);
-    bench.take();
-    bench.wait(ms(2_500));
-    assert!(killed(&bench), "it has its process, and stands still");
+    bench.give(Input::Account(bench.worker(), Account { number: 1, ..Account::default() }));
+    bench.wait(s(10));
+    assert_eq!(kills(&bench), 1, "it has its process, and stands still");
+    bench.wait(s(20));
+    assert_eq!(kills(&bench), 1, "once is enough, however long it takes to be gone");
 }
 
 #[test]
 fn a_worker_that_is_told_to_end_before_it_has_its_process_gets_all_its_time_from_then_on() {
     let mut bench = of(Role::Secondary, "", "");
-    let killed = |bench: &DaemonBench| bench.actions.iter().any(|action| matches!(action, Action::KillWorker(_)));
     let budget = end_budget(bench.daemon.resources()[0].settings());
     bench.set_role(Role::Watchdog);
     bench.wait(budget - ms(1));
     bench.worker_begins();
     bench.wait(budget - ms(1));
-    assert!(!killed(&bench));
+    assert_eq!(kills(&bench), 0);
     bench.wait(ms(1));
-    assert!(killed(&bench));
+    assert_eq!(kills(&bench), 1);
 }
 
 #[test]
 fn a_secondarys_worker_that_is_silent_is_told_of_long_before_it_is_replaced() {
-    let is_killed = |bench: &DaemonBench| bench.actions.iter().any(|action| matches!(action, Action::KillWorker(_)));
-    let mut bench = of(Role::Secondary, "", "");
-    bench.worker_begins();
-    bench.wait(s(9));
-    assert!(!is_killed(&bench));
-    assert!(bench.told().iter().any(|event| matches!(event, Event::WorkerStuck { .. })));
-    bench.wait(s(1));
-    assert!(is_killed(&bench));
+    let mut net = Net::calm(&["r"]);
+    freeze(&mut net, B);
+    net.until(s(2), |net| net.told(B).contains(&&Event::WorkerStuck { silent_for: s(2) }));
+    assert_eq!(net.until(s(9), |net| is_killed(net, B)), s(8));
+}
+
+#[test]
+fn a_daemon_that_was_late_itself_gives_its_worker_time_to_answer() {
+    let mut net = Net::calm(&["r lease 20"]);
+    freeze(&mut net, B);
+    net.now = net.now + s(11);
+    assert_eq!(net.until(s(1), |net| is_killed(net, B)), ms(500));
 }
 
 #[test]
 fn a_worker_whose_word_waits_to_be_read_is_not_killed_for_its_silence() {
     for has_spoken in [true, false] {
-        let mut bench = of(Role::Primary, "", "");
-        bench.worker_begins();
-        let id = bench.worker();
-        let is_doubted = (0..20).any(|_| {
-            bench.now = bench.daemon.next_deadline().unwrap();
-            let actions = bench.daemon.handle(bench.now, crate::daemon::Input::Timer);
-            assert!(!actions.iter().any(|action| matches!(action, Action::KillWorker(_))));
-            actions.iter().any(|action| matches!(action, Action::HearOut(_)))
-        });
-        assert!(is_doubted);
+        let mut net = Net::calm(&["r"]);
+        freeze(&mut net, A);
+        net.wait(ms(9_999));
         if has_spoken {
-            bench.reports(State::Stopping, None);
+            net.thaw(A, "r");
         }
-        bench.give(crate::daemon::Input::HeardOut(id));
-        assert_eq!(bench.actions.iter().any(|action| matches!(action, Action::KillWorker(_))), !has_spoken);
+        net.now = net.now + ms(1);
+        net.give(A, Input::Timer);
+        assert_eq!((net.count(A, |action| matches!(action, Action::HearOut(_))), is_killed(&net, A)), (1, false));
+        net.wait(ms(1));
+        assert_eq!(is_killed(&net, A), !has_spoken);
+    }
+}
+
+#[test]
+fn one_that_says_nothing_for_heartbeats_is_told_once_and_so_is_its_return() {
+    for at in [A, B, C] {
+        let mut net = Net::calm(&["r"]);
+        freeze(&mut net, at);
+        assert_eq!(net.until(s(3), |net| !net.told(at).is_empty()), s(2));
+        net.wait(s(7));
+        assert_eq!(net.resource(at, "r").stuck_for(net.now), Some(s(9)));
+        net.thaw(at, "r");
+        net.wait(s(30));
+        assert_eq!(net.told(at), [&Event::WorkerStuck { silent_for: s(2) }, &Event::WorkerBack]);
+        assert_eq!(net.resource(at, "r").stuck_for(net.now), None);
     }
 }

@@ -2,9 +2,9 @@ use alloc::format;
 use alloc::string::{String, ToString as _};
 
 use crate::event::{Event, Level};
+use crate::tenure::LeaseReport;
 use crate::testing::{DaemonBench, s};
 use crate::types::{Role, State};
-use crate::worker::LeaseReport;
 
 fn alone() -> LeaseReport {
     let missing = ["b", "c"].map(|node| (node.to_string(), "no answer".to_string())).into();
@@ -68,7 +68,7 @@ fn where_an_operator_has_to_take_over_that_is_said_and_again_after_the_next_prim
     let told = told_in(&mut bench, 600, State::Stopped, &lease).unwrap();
     assert!(told.contains("this node cannot take over: auto_takeover is off, an operator has to. Next: "), "{told}");
     bench.set_role(Role::Primary);
-    bench.worker_exits(crate::supervisor::WorkerExit::Farewell(crate::worker::Farewell::AsOrdered));
+    bench.worker_exits(crate::supervisor::WorkerExit::Farewell(crate::tenure::Farewell::AsOrdered));
     bench.worker_begins();
     assert_eq!(told_in(&mut bench, 600, State::Run, &lease), None);
     assert!(told_in(&mut bench, 600, State::Stopped, &lease).is_some());

@@ -5,13 +5,13 @@ use alloc::string::String;
 use crate::config::{Address, Resource, Shared};
 use crate::lease::Ask;
 use crate::pause::Pause;
-use crate::rest::REST_BEATS;
+use crate::routine::REST_BEATS;
 use crate::time::{Duration, Instant};
 use crate::types::{Role, State};
 use crate::wire::peer::{Heard, Said};
 
 /// A node that has connected and says nothing for so many heartbeats (and no less than its `timeout`) is gone: twice as many as a node that
-/// rests lets pass.
+/// hears the primary lets pass.
 pub(crate) const SILENT_BEATS: u32 = 6;
 /// A primary that says nothing for so many heartbeats is not connected any more, as far as a takeover is concerned.
 pub(super) const PRIMARY_SILENT_BEATS: u32 = 2;
@@ -25,10 +25,12 @@ pub(super) struct Peer {
     pub(super) address: Address,
     pub(super) role: Role,
     pub(super) priority: i32,
-    /// What tells its worker from others.
+    /// What tells its tenure from others.
     pub(super) life: Option<u64>,
     /// When it connected.
     pub(super) since: Instant,
+    /// Higher than that of all who had connected before.
+    pub(super) number: u64,
     /// When it was heard last; what it said at first counts when it has proved to have the key, by a beat.
     pub(super) heard: Instant,
     /// It has said something since.
@@ -50,7 +52,7 @@ pub(super) struct Peer {
     pub(super) pause: Option<Pause>,
     /// How many votes are kept for it.
     pub(super) votes_kept: u32,
-    /// Its last beat and the answer to it, to which it is held when its main daemon repeats it.
+    /// Its last beat and the answer to it, to which it is held when it repeats it.
     pub(super) said: Option<Said>,
     pub(super) answered: Option<Heard>,
     pub(super) repeats: Repeats,
@@ -74,10 +76,10 @@ impl Peer {
     }
 }
 
-/// Whether a beat that is being answered was said by the main daemon of its node, for a worker that rests.
+/// Whether a beat that is being answered is the last one again, of a calm resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Repeats {
-    /// The worker has said it, and hears the answer.
+    /// It is a new one, and gets its answer.
     No,
     /// Nobody hears the answer; it is not known yet whether it would be another one.
     Asked,

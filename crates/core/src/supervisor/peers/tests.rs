@@ -3,10 +3,10 @@ use crate::daemon::Input;
 use crate::event::VoteEnd;
 use crate::lease::record::NotFound;
 use crate::lease::{Ask, Kind, Release};
+use crate::tenure::LeaseReport;
 use crate::testing::lease::lease_config;
 use crate::testing::{DaemonBench, RESOURCE, config_of, ms, s};
 use crate::wire::session::Answer;
-use crate::worker::LeaseReport;
 use alloc::boxed::Box;
 use alloc::string::ToString;
 

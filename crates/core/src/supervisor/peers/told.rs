@@ -56,7 +56,7 @@ impl Peers {
         self.bound(now).filter(|bound| bound.is_timed && !self.pause.is_paused() && is_away(bound.holder))
     }
 
-    /// The address in the file at which another worker than this one is heard as the same node.
+    /// The address in the file at which another tenure than this one is heard as the same node.
     pub(crate) fn twin_of(&self, now: Instant, settings: &Resource, hello: &Hello) -> Option<&Address> {
         let is_other =
             |peer: &&Peer| peer.node == hello.node && peer.life.zip(hello.life).is_some_and(|(its, new)| its != new);

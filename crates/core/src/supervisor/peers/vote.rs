@@ -6,7 +6,6 @@ use alloc::string::ToString;
 use super::peer::{PRIMARY_SILENT_BEATS, Peer};
 use super::{Asker, Here, Owed, Peers};
 use crate::config::Resource;
-use crate::daemon::action::Action;
 use crate::event::{Event, VoteEnd};
 use crate::lease::record::Record;
 use crate::lease::rules::{Rule, is_off};
@@ -16,7 +15,6 @@ use crate::pair::keeps_votes;
 use crate::supervisor::context::Context;
 use crate::time::Instant;
 use crate::types::State;
-use crate::worker::order::Order;
 
 /// Answers that may wait for a record to be written. Each is of a node that waits for it, so there are never more than nodes have connections.
 const MAX_OWED: usize = 256;
@@ -41,7 +39,7 @@ pub(super) fn again(now: Instant, settings: &Resource, voter: &mut Voter, ask: &
 }
 
 impl Peers {
-    /// A question of this node's own worker that is asked in its place at each heartbeat: whether the vote is given as it was the last time, with
+    /// A question of this node that is repeated at each heartbeat: whether the vote is given as it was the last time, with
     /// nothing to be written.
     pub(crate) fn vote_again(&mut self, now: Instant, settings: &Resource, ask: &Ask) -> bool {
         let Some(voter) = self.voter.as_mut().filter(|voter| voter.bound(now).is_some()) else { return false };
@@ -126,7 +124,7 @@ impl Peers {
         self.owed.push(Owed { id, to, verdict });
     }
 
-    /// The vote of somebody comes back: of another node, or of a worker here.
+    /// The vote of somebody comes back: of another node, or of a tenure here.
     pub(crate) fn on_release(&mut self, cx: &mut Context<'_>, settings: &Resource, release: &Release) {
         self.fence.freed(&release.node, release.epoch);
         let record = self.voter.as_mut().and_then(|voter| voter.on_release(cx.now, release));
@@ -173,7 +171,7 @@ impl Peers {
             // It may have gone while the record was written.
             Asker::Peer { conn, .. } if !self.sessions.contains_key(&conn) => {}
             Asker::Peer { conn, seq } => self.answer(cx, conn, settings, seq, Some(verdict), here),
-            Asker::Worker(id) => cx.out.push(Action::Order { id, order: Order::Verdict(verdict) }),
+            Asker::Worker(id) => self.own_verdicts.push((id, verdict)),
         }
     }
 }

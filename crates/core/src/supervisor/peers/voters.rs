@@ -11,8 +11,8 @@ use crate::lease::change::{Change, ONE_BY_ONE};
 use crate::lease::voter::Voter;
 use crate::pair::{is_pair, outgrows_pair};
 use crate::supervisor::context::Context;
+use crate::tenure::report::LeaseReport;
 use crate::wire::peer::Hello;
-use crate::worker::report::LeaseReport;
 
 /// Why one of two nodes cannot become the only one.
 fn why_not_alone(now: &Voters, new: &Voters, other: &str) -> String {

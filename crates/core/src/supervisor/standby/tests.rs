@@ -10,12 +10,12 @@ use crate::fitness::MAX_TOLD;
 use crate::hooks::{Exit, Hook, Outcome};
 use crate::lease::Kind;
 use crate::supervisor::WorkerExit;
+use crate::tenure::finding::Finding;
+use crate::tenure::{Farewell, LeaseReport, Report};
 use crate::testing::lease::{alone, lease_reaching as lease, report_of};
 use crate::testing::{DaemonBench, RESOURCE, s};
 use crate::wire::peer::Heard;
 use crate::wire::request::Request;
-use crate::worker::to_daemon::ToDaemon;
-use crate::worker::{Farewell, LeaseReport, Report};
 
 /// All is well.
 fn healthy() -> (DaemonBench, ConnId) {
@@ -173,7 +173,7 @@ fn a_node_whose_starts_have_failed_says_for_how_long_it_holds_off_and_why() {
     let id = bench.worker();
     bench.give(Input::Worker(
         id,
-        ToDaemon::Report(Box::new(Report { failures, ..report_of(State::Stopped, Some(lease(&["b", "c"]))) })),
+        Finding::Report(Box::new(Report { failures, ..report_of(State::Stopped, Some(lease(&["b", "c"]))) })),
     ));
     bench.worker_exits(WorkerExit::Farewell(Farewell::GaveUp(GiveUp::StartsFailed(5))));
     let b = bench.peer("b", Role::Primary, 100, State::Run);
@@ -212,7 +212,7 @@ fn a_script_that_cannot_be_started_takes_nothing_over() {
     let id = bench.worker();
     bench.give(Input::Worker(
         id,
-        ToDaemon::Report(Box::new(Report { failures, ..report_of(State::Unknown, Some(lease(&["b", "c"]))) })),
+        Finding::Report(Box::new(Report { failures, ..report_of(State::Unknown, Some(lease(&["b", "c"]))) })),
     ));
     let why = "its script does not work: status: could not be started: /r: gone";
     assert_eq!(says(&bench), format!("cannot take over: {why}"));
@@ -226,7 +226,7 @@ fn a_script_that_is_back_is_not_said_not_to_work() {
     bench.worker_ends();
     let failures = Vec::from([fails(Hook::Status, Exit::NotStarted("/r: gone".to_string()))]);
     let report = Report { failures, ..report_of(State::Unknown, Some(lease(&["b", "c"]))) };
-    bench.give(Input::Worker(bench.worker(), ToDaemon::Report(Box::new(report))));
+    bench.give(Input::Worker(bench.worker(), Finding::Report(Box::new(report))));
     bench.worker_exits(WorkerExit::Farewell(Farewell::GaveUp(GiveUp::ScriptFails(s(10)))));
     bench.reports(State::Stopped, Some(lease(&["b", "c"])));
     let said = says(&bench);
@@ -258,7 +258,7 @@ fn an_exit_code_that_means_something_else_elsewhere_is_told_to_the_others() {
     let id = bench.worker();
     bench.give(Input::Worker(
         id,
-        ToDaemon::Report(Box::new(Report { failures, ..report_of(State::Unknown, Some(lease(&["b", "c"]))) })),
+        Finding::Report(Box::new(Report { failures, ..report_of(State::Unknown, Some(lease(&["b", "c"]))) })),
     ));
     let script = told(&mut bench, b).script.unwrap();
     assert!(script.starts_with("status: exit code 3, which means") && script.contains("must exit with 1"), "{script}");

@@ -5,13 +5,13 @@ use crate::daemon::Input;
 use crate::event::Event;
 use crate::hooks::{Exit, Hook, Outcome};
 use crate::supervisor::WorkerExit;
+use crate::tenure::finding::Finding;
+use crate::tenure::{Farewell, LeaseReport, Order, Report};
 use crate::testing::lease::lease_reaching;
 use crate::testing::lease::report_of;
 use crate::testing::{DaemonBench, RESOURCE, ms, s};
 use crate::wire::peer::Said;
 use crate::wire::request::Request;
-use crate::worker::to_daemon::ToDaemon;
-use crate::worker::{Farewell, LeaseReport, Order, Report};
 
 fn held(bench: &DaemonBench) -> Option<LeaseReport> {
     let until = Some(bench.now + s(3));
@@ -109,7 +109,7 @@ fn what_cannot_be_is_refused_with_the_reason() {
     let second = ask(&mut bench, Some("c"));
     assert_eq!(refused(&bench, second), "another switchover is under way");
     let id = bench.worker();
-    bench.give(Input::Worker(id, ToDaemon::HandOverRefused("b is not connected".to_string())));
+    bench.give(Input::Worker(id, Finding::HandOverRefused("b is not connected".to_string())));
     assert_eq!(refused(&bench, first), "b is not connected");
     // The next one may be asked for.
     ask(&mut bench, Some("b"));
@@ -123,14 +123,14 @@ fn a_refusal_where_nothing_ran_tells_of_no_step() {
     bench.reports(State::Stopped, Some(lease_reaching(&["b", "c"])));
     let conn = ask(&mut bench, None);
     let id = bench.worker();
-    bench.give(Input::Worker(id, ToDaemon::HandOverRefused("no secondary is connected".to_string())));
+    bench.give(Input::Worker(id, Finding::HandOverRefused("no secondary is connected".to_string())));
     assert_eq!(reply(&bench, conn).unwrap().steps, []);
     // The same where it is to come from a node that does not run it.
     let (mut bench, b) = served_by_b();
     bench.beat(b, 2, State::Stopped, Some(DaemonBench::ask_of("b", crate::lease::Kind::Renew, 1)));
     let conn = ask(&mut bench, Some("a"));
     let id = bench.worker();
-    bench.give(Input::Worker(id, ToDaemon::HandOverRefused("b does not hand it over: no".to_string())));
+    bench.give(Input::Worker(id, Finding::HandOverRefused("b does not hand it over: no".to_string())));
     assert_eq!(reply(&bench, conn).unwrap().steps, []);
 }
 
@@ -158,7 +158,7 @@ fn a_target_that_gives_up_gives_the_resource_back() {
     let terms = crate::lease::Terms::with_stop(s(3), s(1));
     let grant = crate::lease::Grant { epoch: 3, until: bench.now + s(3), terms };
     let id = bench.worker();
-    bench.give(Input::Worker(id, ToDaemon::Won(grant)));
+    bench.give(Input::Worker(id, Finding::Won(grant)));
     bench.worker_ends();
     bench.reports(State::Run, held(&bench));
     bench.wait(s(1));
@@ -205,7 +205,7 @@ fn a_stop_that_fails_is_not_the_fault_of_the_other_node() {
     };
     let report = Report { failures: Vec::from([failure]), ..report_of(State::Failed, held(&bench)) };
     let id = bench.worker();
-    bench.give(Input::Worker(id, ToDaemon::Report(Box::new(report))));
+    bench.give(Input::Worker(id, Finding::Report(Box::new(report))));
     bench.worker_exits(WorkerExit::Farewell(Farewell::HandedOver("b".to_string())));
     let reply = reply(&bench, conn).unwrap();
     let why = reply.outcome.unwrap_err();
@@ -227,7 +227,7 @@ fn a_node_whose_stop_could_not_even_be_started_does_not_take_it_back() {
         let (hook, outcome) = (Hook::Stop, Outcome::Ended(exit));
         let failure = Failure { hook, outcome, output: Vec::new(), parts: Vec::new(), is_end: false };
         let report = Report { failures: Vec::from([failure]), ..report_of(State::Failed, held(&bench)) };
-        bench.give(Input::Worker(bench.worker(), ToDaemon::Report(Box::new(report))));
+        bench.give(Input::Worker(bench.worker(), Finding::Report(Box::new(report))));
         bench.worker_exits(WorkerExit::Farewell(Farewell::HandedOver("b".to_string())));
         bench.worker_begins();
         let b = bench.peer("b", Role::Secondary, 100, State::Stopped);
@@ -289,7 +289,7 @@ fn won_from_b(bench: &mut DaemonBench, b: ConnId) {
     let terms = crate::lease::Terms::with_stop(s(3), s(1));
     let grant = crate::lease::Grant { epoch: 2, until: bench.now + s(3), terms };
     let id = bench.worker();
-    bench.give(Input::Worker(id, ToDaemon::Won(grant)));
+    bench.give(Input::Worker(id, Finding::Won(grant)));
     bench.worker_ends();
 }
 
@@ -340,7 +340,7 @@ fn a_node_that_is_not_ready_does_not_ask_for_itself() {
     let (mut bench, _) = served_by_b();
     let conn = ask(&mut bench, Some("a"));
     let id = bench.worker();
-    bench.give(Input::Worker(id, ToDaemon::HandOverRefused("b does not hand it over: no".to_string())));
+    bench.give(Input::Worker(id, Finding::HandOverRefused("b does not hand it over: no".to_string())));
     assert_eq!(refused(&bench, conn), "b does not hand it over: no");
 }
 
@@ -364,7 +364,7 @@ fn a_primary_hands_over_to_a_node_that_asks_or_says_why_not() {
     let conn = ask(&mut bench, Some("c"));
     assert_eq!(refused(&bench, conn), "another switchover is under way");
     let id = bench.worker();
-    bench.give(Input::Worker(id, ToDaemon::HandOverRefused("the resource is unknown on b".to_string())));
+    bench.give(Input::Worker(id, Finding::HandOverRefused("the resource is unknown on b".to_string())));
     assert_eq!(no_fetch(&mut bench, b, 2).as_deref(), Some("the resource is unknown on b"));
     assert_eq!(no_fetch(&mut bench, b, 3), None, "it is told once");
     bench.said(b, &Said::Fetch);

@@ -71,14 +71,20 @@ fn who_asks_is_told_what_it_stops_here() {
 }
 
 #[test]
-fn a_worker_is_told_whether_there_are_friends_and_not_who() {
-    let many = "friends 10.0.0.7 10.0.0.8 10.0.0.9";
-    let mut bench = DaemonBench::new(many);
-    bench.set_role(Role::Primary);
-    assert_eq!(bench.started()[0].1.resource.friends.len(), 1);
-    bench.reload(config(&alloc::format!("{many} timeout 3")));
-    assert!(matches!(&bench.orders()[..], [Order::Reconfigure(settings)] if settings.friends.len() == 1));
-    assert_eq!(bench.daemon.resources()[0].settings().friends.len(), 3);
+fn a_worker_is_told_neither_friends_nor_key() {
+    use crate::testing::net::{A, Net, file};
+    let inside = "r friends 10.0.0.7 key { algorithm SHA256 secret \"a long secret of a test\" }";
+    let mut net = Net::among_originals(&file(&[inside]));
+    net.reload(A, &file(&[&alloc::format!("{inside} timeout 3")]));
+    let told = net.nodes[A].log.iter().filter_map(|action| match action {
+        Action::StartWorker { charge, .. } => Some(&charge.resource),
+        Action::Brief(_, brief) => match &brief.commands[..] {
+            [crate::guardian::Command::Reconfigure(resource)] => Some(resource),
+            _ => None,
+        },
+        _ => None,
+    });
+    assert_eq!(told.map(|told| told.friends.is_empty() && told.key.is_none()).collect::<Vec<_>>(), [true; 2]);
 }
 
 #[test]

@@ -62,7 +62,7 @@ fn complaints_that_came_long_before_the_connection_broke_do_not_count() {
         bench.wait(s(1));
     }
     let worker = bench.worker();
-    bench.give(Input::Worker(worker, ToDaemon::PrimaryGone(link)));
+    bench.give(Input::Worker(worker, Finding::PrimaryGone(link)));
     // Of those before, only that of the last heartbeat counts.
     complain(&mut bench, 2);
     assert_eq!(bench.role(), Role::Secondary);
@@ -75,7 +75,7 @@ fn the_remote_whose_connection_was_lost_is_replaced() {
     let mut bench = daemon(Role::Secondary);
     let link = bench.connect(C, 100);
     let worker = bench.worker();
-    bench.give(Input::Worker(worker, ToDaemon::PrimaryGone(link)));
+    bench.give(Input::Worker(worker, Finding::PrimaryGone(link)));
     complain(&mut bench, 4);
     bench.take();
     bench.worker_ends();
@@ -98,7 +98,7 @@ fn the_loss_of_a_connection_that_has_been_replaced_changes_nothing() {
     let old = bench.connect(B, 100);
     bench.connect(C, 100);
     let worker = bench.worker();
-    bench.give(Input::Worker(worker, ToDaemon::PrimaryGone(old)));
+    bench.give(Input::Worker(worker, Finding::PrimaryGone(old)));
     complain(&mut bench, 9);
     assert_eq!((bench.role(), stays(&bench)), (Role::Secondary, Some(StaysSecondary::Connected)));
 }

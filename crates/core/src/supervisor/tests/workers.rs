@@ -91,30 +91,6 @@ fn any_other_end_leads_back_to_the_previous_role() {
 }
 
 #[test]
-fn one_that_says_nothing_for_heartbeats_is_told_once_and_so_is_its_return() {
-    // A watchdog's may sleep for three.
-    for (role, limit) in [(Role::Primary, s(3)), (Role::Secondary, s(3)), (Role::Watchdog, s(6))] {
-        let mut bench = daemon(role);
-        bench.worker_begins();
-        bench.take();
-        for _ in 0..5 {
-            bench.wait(limit - ms(1));
-            report(&mut bench, State::Stopped);
-        }
-        assert_eq!(bench.told(), []);
-        bench.wait(limit - ms(1));
-        assert_eq!(bench.told(), []);
-        bench.wait(s(60));
-        assert_eq!(bench.told(), [Event::WorkerStuck { silent_for: limit }]);
-        assert!(bench.daemon.resources()[0].stuck_for(bench.now).is_some());
-        bench.take();
-        report(&mut bench, State::Stopped);
-        assert_eq!(bench.told(), [Event::WorkerBack]);
-        assert_eq!(bench.daemon.resources()[0].stuck_for(bench.now), None);
-    }
-}
-
-#[test]
 fn failing_makes_nobody_primary() {
     let mut bench = daemon_after(Role::Primary, Role::Watchdog);
     bench.worker_exits(WorkerExit::Code(70));
@@ -136,10 +112,10 @@ fn news_of_a_worker_that_is_no_more_change_nothing() {
     bench.take();
     bench.give(Input::WorkerExited(old, WorkerExit::Code(70)));
     bench.give(Input::WorkerStarted(old, 4711));
-    bench.give(Input::Worker(old, ToDaemon::PrimaryGone(LinkId(1))));
+    bench.give(Input::Worker(old, Finding::PrimaryGone(SessionId(1))));
     bench.give(Input::Worker(
         old,
-        ToDaemon::Report(Box::new(Report {
+        Finding::Report(Box::new(Report {
             state: State::Run,
             attempts: 9,
             remotes: Vec::new(),

@@ -7,12 +7,12 @@ use super::*;
 use crate::daemon::Input;
 use crate::fence::Testimony;
 use crate::lease::Release;
+use crate::tenure::Finding;
 use crate::testing::lease::lease_reaching;
 use crate::testing::{DaemonBench, ms, s};
 use crate::time::Duration;
 use crate::types::State;
 use crate::wire::peer::Said;
-use crate::worker::ToDaemon;
 
 /// Its worker has just reported for the first time.
 fn watchdog(inside: &str) -> DaemonBench {
@@ -29,11 +29,8 @@ fn count(bench: &DaemonBench) -> u32 {
 
 /// The complaints that the worker was told to make since the last look, with the time since `since`.
 fn complaints(bench: &DaemonBench, since: Instant) -> Vec<Duration> {
-    let complaint = |order| match order {
-        Order::Complain { at, released: false } => Some(at.since(since)),
-        _ => None,
-    };
-    bench.orders().into_iter().filter_map(complaint).collect()
+    let is_complaint = |(_, order): &&(Instant, Order)| *order == Order::Complain { released: false };
+    bench.ordered.iter().filter(is_complaint).map(|(at, _)| at.since(since)).collect()
 }
 
 /// Heartbeats pass, and the worker reports at each.
@@ -75,7 +72,7 @@ fn a_primary_that_does_not_run_it_is_complained_of_and_its_release_at_once() {
     bench.take();
     let release = Release { node: "b".to_string(), epoch: 1, successor: None, reserve: s(2), was_held: true };
     bench.said(b, &Said::Release(release));
-    assert_eq!((bench.orders(), count(&bench)), (Vec::from([Order::Complain { at: bench.now, released: true }]), 2));
+    assert_eq!((bench.orders(), count(&bench)), (Vec::from([Order::Complain { released: true }]), 2));
     bench.take();
     bench.peer("c", Role::Primary, 100, State::Run);
     assert_eq!(bench.orders(), [Order::PrimaryRuns]);
@@ -138,7 +135,7 @@ fn what_waits_for_its_turn_on_some_node_is_not_complained_of_for_as_long_as_a_co
 fn complaints_are_forgotten_after_the_interval_whatever_the_worker_says() {
     let mut bench = DaemonBench::new("role_on_start watchdog complaint_interval 60");
     for pause in [s(49), s(1)] {
-        bench.give(Input::Worker(bench.worker(), ToDaemon::Complained));
+        bench.give(Input::Worker(bench.worker(), Finding::Complained));
         bench.wait(pause);
     }
     let count = |after| bench.daemon.resources()[0].complaints(bench.now + after);

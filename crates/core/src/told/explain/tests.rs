@@ -5,13 +5,13 @@ use crate::daemon::Input;
 use crate::event::GiveUp;
 use crate::lease::{Ask, FOR_EVER, Kind};
 use crate::supervisor::WorkerExit;
+use crate::tenure::finding::Finding;
+use crate::tenure::{Farewell, LeaseReport};
 use crate::testing::lease::alone;
 use crate::testing::{DaemonBench, RESOURCE, s};
 use crate::time::Duration;
 use crate::wire::peer::Said;
 use crate::wire::request::Request;
-use crate::worker::to_daemon::ToDaemon;
-use crate::worker::{Farewell, LeaseReport};
 
 fn lease(bench: &DaemonBench, in_reach: u32) -> LeaseReport {
     let holds = bench.role() == Role::Primary && in_reach > 1;
@@ -107,8 +107,8 @@ fn a_resource_that_ends_again_and_again_is_said_not_to_stay_up_with_its_last_wor
     };
     let (id, lease) = (bench.worker(), lease(&bench, 3));
     let report = crate::testing::lease::report_of(State::Run, Some(lease));
-    let report = crate::worker::Report { ended: 34, failures: Vec::from([end]), ..report };
-    bench.give(Input::Worker(id, ToDaemon::Report(alloc::boxed::Box::new(report))));
+    let report = crate::tenure::Report { ended: 34, failures: Vec::from([end]), ..report };
+    bench.give(Input::Worker(id, Finding::Report(alloc::boxed::Box::new(report))));
     let Explanation { why, script, .. } = explained(&bench);
     assert!(why[0].starts_with("r does not stay up: it has ended by itself 34 times"), "{why:?}");
     says(&script, words);
@@ -129,8 +129,8 @@ fn a_part_that_is_missing_is_not_taken_for_a_status_that_has_said_nothing() {
     let (hook, outcome) = (Hook::Status, Outcome::Ended(Exit::Code(2)));
     let failures = Vec::from([crate::failures::Failure { hook, outcome, output: parts.clone(), parts, is_end: false }]);
     let report = crate::testing::lease::report_of(State::Unknown, Some(lease(&bench, 3)));
-    let report = alloc::boxed::Box::new(crate::worker::Report { failures, ..report });
-    bench.give(Input::Worker(bench.worker(), ToDaemon::Report(report)));
+    let report = alloc::boxed::Box::new(crate::tenure::Report { failures, ..report });
+    bench.give(Input::Worker(bench.worker(), Finding::Report(report)));
     says(&explained(&bench).why, "A part of r is not as it should be");
 }
 

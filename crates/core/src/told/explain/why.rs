@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 
 use super::Subject;
 use crate::pair::keeps_votes;
-use crate::rest::REST_BEATS;
+use crate::routine::REST_BEATS;
 use crate::told::whereabouts::{Whereabouts, whereabouts};
 use crate::types::{Role, State};
 use crate::wire::detail::Protection;
@@ -165,9 +165,6 @@ impl Subject<'_> {
                 detail.voters,
                 left.as_secs_f64()
             ),
-            None if self.supervisor.awaits_worker() => {
-                "and the worker from before the restart holds the lease".to_string()
-            }
             None => "but holds no lease".to_string(),
         }
     }

@@ -5,12 +5,12 @@ use crate::daemon::Input;
 use crate::fitness::Unfit;
 use crate::lease::Voters;
 use crate::lease::record::Record;
+use crate::tenure::LeaseReport;
 use crate::testing::lease::{lease_config, lease_reaching};
 use crate::testing::{DaemonBench, RESOURCE};
 use crate::time::Duration;
 use crate::types::State;
 use crate::wire::request::Request;
-use crate::worker::LeaseReport;
 
 fn lease(missing: &[(&str, &str)], unfit: Vec<(String, Unfit)>) -> LeaseReport {
     let is_there = |node: &&str| missing.iter().all(|(missing, _)| missing != node);

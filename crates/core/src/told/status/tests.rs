@@ -4,12 +4,12 @@ use super::*;
 use crate::daemon::Input;
 use crate::lease::Kind;
 use crate::lease::record::Record;
+use crate::tenure::finding::Finding;
+use crate::tenure::{LeaseReport, Report};
 use crate::testing::lease::{lease_config, report_of};
 use crate::testing::{DaemonBench, RESOURCE, ms, s};
 use crate::time::Duration;
 use crate::types::State;
-use crate::worker::to_daemon::ToDaemon;
-use crate::worker::{LeaseReport, Report};
 
 fn report(epoch: Option<u64>, until: Option<Instant>) -> LeaseReport {
     LeaseReport {
@@ -225,7 +225,7 @@ fn a_late_worker_is_shown() {
     assert_eq!(bench.line("lateness"), None);
     let id = bench.worker();
     let report = Report { lateness: Some(Duration::from_micros(123_900)), ..report_of(State::Stopped, None) };
-    bench.give(crate::daemon::Input::Worker(id, ToDaemon::Report(Box::new(report))));
+    bench.give(crate::daemon::Input::Worker(id, Finding::Report(Box::new(report))));
     assert_eq!(line(&bench, "lateness"), "123 ms at worst in the last minute");
 }
 
@@ -257,7 +257,7 @@ fn what_the_script_has_failed_at_is_said_with_its_last_line() {
     let report = crate::testing::lease::report_of(State::Stopped, Some(report(Some(7), Some(bench.now + s(3)))));
     bench.give(crate::daemon::Input::Worker(
         id,
-        ToDaemon::Report(Box::new(Report { failures: Vec::from([failure]), ..report })),
+        Finding::Report(Box::new(Report { failures: Vec::from([failure]), ..report })),
     ));
     assert_eq!(line(&bench, "script"), "start: exit code 1: no such device");
 }
@@ -275,7 +275,7 @@ fn where_nobody_can_start_it_what_is_to_be_mended_on_which_node_comes_first() {
     let lease = LeaseReport { unfit, ..report(Some(7), Some(bench.now + s(3))) };
     let (id, report) = (bench.worker(), crate::testing::lease::report_of(State::Stopped, Some(lease)));
     let report = Report { failures: Vec::from([failure]), ..report };
-    bench.give(crate::daemon::Input::Worker(id, ToDaemon::Report(Box::new(report))));
+    bench.give(crate::daemon::Input::Worker(id, Finding::Report(Box::new(report))));
     let resource = &bench.daemon.resources()[0];
     let troubles = detail(bench.now, resource, None).troubles;
     let first: Vec<&str> = troubles.iter().take(2).map(|trouble| &*trouble.text).collect();
@@ -305,7 +305,7 @@ fn trouble_around_a_resource_that_runs_is_grave_here_and_on_the_other_nodes() {
     let id = bench.worker();
     let report_here = crate::testing::lease::report_of(State::Run, Some(report(Some(7), Some(bench.now + s(3)))));
     let report_here = Report { failures: Vec::from([failure]), ..report_here };
-    bench.give(crate::daemon::Input::Worker(id, ToDaemon::Report(Box::new(report_here))));
+    bench.give(crate::daemon::Input::Worker(id, Finding::Report(Box::new(report_here))));
     assert_eq!(troubles(&bench), (Vec::from([told.to_string()]), Some(told.to_string())));
     let unfit = crate::supervisor::standby::unfit(bench.now, &bench.daemon.resources()[0]);
     assert_eq!(unfit, Unfit { trouble: Some(told.to_string()), ..Unfit::default() });

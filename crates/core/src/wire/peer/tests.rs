@@ -108,7 +108,7 @@ fn any_heard() -> impl Strategy<Value = Heard> {
     let missed = (name(), any::<u64>(), any::<bool>());
     let missed = missed.prop_map(|(node, epoch, is_fenced)| Missed { node, epoch, is_fenced });
     let misses = option::of(vec(missed, 0..4));
-    let told = (any::<[bool; 4]>(), option::of(any_pause()), option::of(name()), any::<Option<u64>>(), (misses, unfit));
+    let told = (any::<[bool; 4]>(), option::of(any_pause()), option::of(name()), (misses, unfit));
     (who, option::of(verdict), bound, any::<u64>(), any::<(u64, u64)>(), told).prop_map(
         |(
             (seq, role, priority, state),
@@ -116,7 +116,7 @@ fn any_heard() -> impl Strategy<Value = Heard> {
             bound,
             epoch,
             (voters, in_force),
-            ([bound_kept, bound_holds, waits_for_turn, is_forced], pause, no_fetch, session, (misses, unfit)),
+            ([bound_kept, bound_holds, waits_for_turn, is_forced], pause, no_fetch, (misses, unfit)),
         )| {
             let (bound, bound_for) = bound.unzip();
             let bound_for = bound_for.unwrap_or_default();
@@ -138,7 +138,6 @@ fn any_heard() -> impl Strategy<Value = Heard> {
                 is_forced,
                 pause,
                 misses,
-                session,
                 unfit: Unfit::told(unfit.each_ref().map(Option::as_deref)),
             }
         },

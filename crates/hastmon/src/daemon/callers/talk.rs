@@ -1,6 +1,5 @@
 //! One connection of a caller: its first message, its answer, and what a node says later. Reads and writes; never looks into a message.
 
-use std::os::fd::OwnedFd;
 use std::time::Duration;
 
 use hastmon_core::daemon::{Caller, ConnId, Input, Operator};
@@ -51,9 +50,9 @@ impl Stream {
         sent.is_ok_and(|sent| sent == bytes.len())
     }
 
-    pub(super) fn into_descriptor(self) -> Option<OwnedFd> {
+    pub(super) fn into_network(self) -> Option<TcpStream> {
         match self {
-            Self::Network(stream) => stream.into_std().ok().map(OwnedFd::from),
+            Self::Network(stream) => Some(stream),
             Self::Control(_) => None,
         }
     }

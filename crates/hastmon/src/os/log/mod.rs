@@ -270,7 +270,7 @@ mod tests {
     #[test]
     fn libraries_are_heard_only_when_they_warn() {
         let record = |level, module| Record::builder().level(level).module_path(Some(module)).build();
-        assert!(is_wanted(&record(Level::Trace, "hastmon_core::worker::primary")));
+        assert!(is_wanted(&record(Level::Trace, "hastmon_core::tenure::primary")));
         assert!(is_wanted(&record(Level::Warn, "mio::poll")));
         assert!(!is_wanted(&record(Level::Info, "mio::poll")));
     }

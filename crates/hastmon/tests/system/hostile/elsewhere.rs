@@ -80,7 +80,7 @@ fn translated() -> (Lab, [Gateway; 3]) {
 
 /// Whether a first message with this field was answered.
 fn has_answered(gateway: &Gateway, field: &str) -> bool {
-    gateway.firsts().iter().any(|first| first.is_answered && first.list.flag(field))
+    gateway.firsts().iter().any(|first| first.is_answered && first.list.fields().get(field).is_some())
 }
 
 fn is_tagged(first: &First) -> bool {
@@ -95,7 +95,7 @@ fn wait_rest(lab: &Lab) {
 fn nodes_behind_a_translator_vote_rest_answer_inquiries_and_take_over() {
     let (lab, [to_a, to_b, _to_w]) = translated();
     wait_rest(&lab);
-    wait_for("the trunks are up", || has_answered(&to_a, "trunk") && has_answered(&to_b, "trunk"));
+    wait_for("the links are up", || has_answered(&to_a, "first_session") && has_answered(&to_b, "first_session"));
     let refused = lab.ctl("b", &["test-exec", "res"]);
     assert!(has_answered(&to_a, "inquiry") && refused.stderr.contains("runs on a"), "{refused:?}");
     stays(LONG_ENOUGH, "it runs on", || lab.running("a") == 1);

@@ -44,14 +44,14 @@ fn daemon_and_worker(lab: &Lab, node: &str) -> [i32; 2] {
 }
 
 #[test]
-fn a_secret_is_in_the_memory_of_a_process_once_and_when_it_is_replaced_nowhere() {
+fn a_secret_is_in_the_memory_of_the_daemon_once_and_when_it_is_replaced_nowhere() {
     let lab = Plan::new(&["a", "b", "w"]).in_resource(&key_line(SECRET)).loopback();
     lab.run_standard();
     for node in ["a", "b", "w"] {
         let processes = daemon_and_worker(&lab, node);
-        // While it makes a connection, a worker has one more.
-        wait_for(&format!("each process of {node} has the secret once"), || {
-            processes.map(|pid| copies(pid, SECRET)) == [1, 1]
+
+        wait_for(&format!("the daemon of {node} alone has the secret once"), || {
+            processes.map(|pid| copies(pid, SECRET)) == [1, 0]
         });
     }
     lab.write_config(&lab.standard_config().replace(SECRET, NEW_SECRET));
@@ -61,7 +61,7 @@ fn a_secret_is_in_the_memory_of_a_process_once_and_when_it_is_replaced_nowhere()
     for node in ["a", "b", "w"] {
         let processes = daemon_and_worker(&lab, node);
         wait_for(&format!("no process of {node} has the old secret"), || {
-            processes.map(|pid| copies(pid, SECRET)) == [0, 0] && processes.map(|pid| copies(pid, NEW_SECRET)) == [1, 1]
+            processes.map(|pid| copies(pid, SECRET)) == [0, 0] && processes.map(|pid| copies(pid, NEW_SECRET)) == [1, 0]
         });
     }
     assert_eq!((lab.count("a", "start res"), lab.res("a").remotes[0].1.as_deref()), (1, Some("connected")));
@@ -195,7 +195,7 @@ fn what_helps_an_attacker_is_told_at_the_start() {
 }
 
 #[test]
-fn the_key_of_one_resource_is_not_known_to_the_worker_of_another() {
+fn no_worker_knows_a_key() {
     let lab = Plan::new(&["a", "b"]).resources(["one", "two"].map(str::to_owned)).loopback();
     let config = lab.standard_config().replace("resource two {", &format!("resource two {{\n{}", key_line(SECRET)));
     lab.write_config(&config);
@@ -203,6 +203,8 @@ fn the_key_of_one_resource_is_not_known_to_the_worker_of_another() {
     lab.role("a", "secondary");
     let worker = |name: &str| lab.worker("a", &format!("hastmon: {name} (secondary)"));
     wait_for("both have a worker", || worker("one").is_some() && worker("two").is_some());
-    wait_for("the one has the secret", || copies(worker("two").unwrap(), SECRET) == 1);
-    stays(Duration::from_secs(1), "the other has not", || copies(worker("one").unwrap(), SECRET) == 0);
+    wait_for("the daemon has the secret", || copies(lab.pid("a"), SECRET) == 1);
+    stays(Duration::from_secs(1), "its workers have not", || {
+        ["one", "two"].map(|name| copies(worker(name).unwrap(), SECRET)) == [0, 0]
+    });
 }

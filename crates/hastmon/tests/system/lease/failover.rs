@@ -133,13 +133,14 @@ fn a_daemon_that_is_told_to_end_gives_the_lease_back() {
 }
 
 #[test]
-fn a_frozen_daemon_does_not_keep_its_worker_from_renewing() {
+fn under_a_frozen_daemon_that_nobody_replaces_the_worker_stops_before_another_node_starts() {
     let lab = cluster();
     process::freeze(lab.pid("a"));
-    stays(LONG_ENOUGH, "it runs on a", || lab.running("a") == 1 && lab.running("b") == 0);
+    lab.wait_status("b", "primary", "run");
     process::signal(lab.pid("a"), Signal::CONT);
-    lab.wait_status("a", "primary", "run");
-    assert_eq!((lab.count("a", "stop res"), lab.count("b", "start res")), (0, 0));
+    lab.wait_status("a", "secondary", "stopped");
+    assert_eq!((lab.count("a", "stop res"), lab.count("b", "start res")), (1, 1));
+    lab.assert_never_two();
 }
 
 #[test]

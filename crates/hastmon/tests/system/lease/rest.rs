@@ -7,7 +7,7 @@ use rustix::process::Signal;
 use super::{epoch, plan, wait_line, wait_says};
 use crate::support::lab::Lab;
 use crate::support::process;
-use crate::support::time::{now_ns, pause, stays, wait_for, wait_some};
+use crate::support::time::{now_ns, pause, wait_for, wait_some};
 
 /// The title of the process that calls `status` for workers that rest.
 const CHECKER: &str = "hastmon status";
@@ -71,13 +71,14 @@ fn a_host_that_dies_while_all_rest_is_replaced() {
 }
 
 #[test]
-fn a_worker_that_rests_renews_its_lease_by_itself_when_its_daemon_is_frozen() {
+fn a_worker_that_rests_wakes_at_the_end_of_the_lease_when_its_daemon_is_frozen() {
     let lab = resting();
     process::freeze(lab.pid("a"));
-    stays(Duration::from_secs(12), "it runs on a", || lab.running("a") == 1 && lab.running("b") == 0);
+    lab.wait_status("b", "primary", "run");
+    lab.assert_never_two();
     lab.signal("a", Signal::CONT);
-    lab.wait_status("a", "primary", "run");
-    assert_untouched(&lab);
+    lab.wait_status("a", "secondary", "stopped");
+    assert_eq!((lab.count("a", "stop res"), lab.running("b")), (1, 1));
 }
 
 #[test]
@@ -110,7 +111,7 @@ fn when_what_calls_status_for_them_dies_or_hangs_the_workers_call_it_themselves(
         lab.wait_call("a", "status res", calls + 4);
         let new = wait_some("there is another one", || checker(&lab, "a").filter(|new| *new != old));
         assert!(process::alive(new));
-        wait_line(&lab, "a", &["the calls of status for workers that rest", "the workers call the script themselves"]);
+        wait_line(&lab, "a", &["the calls of status for calm resources", "the workers call the script themselves"]);
         assert_untouched(&lab);
     }
 }

@@ -1,0 +1,255 @@
+//! The links that this daemon opens: one to each node and key, for the sessions of all resources ([`bundle`]). Decides which link carries a session, and
+//! when a link is opened, replaced or lost; never what is said. The other end is `connections.rs`.
+//!
+//! An address that was taken away, or a firewall that has forgotten its connections, ends none of them. So a second link is opened beside one that is
+//! silent, and the first of the two to answer stays. A node that is only busy answers in order: over the old one first.
+
+mod link;
+
+use alloc::boxed::Box;
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::string::ToString as _;
+use alloc::vec::Vec;
+
+use link::{Link, NOBODY, Session, State};
+pub(crate) use link::{Owner, Times};
+
+use super::action::{Action, LinkCall, Loss};
+use super::ids::{LinkId, WorkerId};
+use crate::tenure::session::{SessionEvent, SessionId};
+use crate::time::Instant;
+use crate::wire::bundle::{self, Bundle, Item};
+use crate::wire::nv::List;
+use crate::wire::peer::{Heard, Said, Welcome};
+
+/// A link, and the number of a session in it.
+pub(crate) type Place = (LinkId, u64);
+
+#[derive(Debug, Default)]
+pub(crate) struct Links {
+    all: BTreeMap<LinkId, Link>,
+    places: BTreeMap<Owner, Place>,
+    /// Those that may have something to do, and when the others have.
+    touched: BTreeSet<LinkId>,
+    deadline: Option<Instant>,
+    last_number: u64,
+    /// For the resources.
+    pub(super) news: Vec<(Owner, SessionEvent)>,
+}
+
+impl Links {
+    /// Begins a session.
+    pub(crate) fn open(&mut self, owner: Owner, call: LinkCall, times: Times) {
+        let session = Session { owner, hello: call.hello.encode(), is_up: false };
+        self.place(session, Link::new(call, times), true);
+    }
+
+    /// Puts a session on the newest link that is like `new`, or else on that. `may_be_up`: one that is up will do.
+    fn place(&mut self, session: Session, new: Link, may_be_up: bool) {
+        self.last_number += 1;
+        let number = self.last_number;
+        let takes_it = |link: &Link| match link.state {
+            State::Wanted | State::Opening(_) => link.is_like(&new),
+            State::Shared => may_be_up && link.is_like(&new),
+            State::Plain => false,
+        };
+        let id = self.all.iter().rfind(|(_, link)| takes_it(link)).map_or(LinkId(number), |(id, _)| *id);
+        self.places.insert(session.owner, (id, number));
+        self.touched.insert(id);
+        self.all.entry(id).and_modify(|link| link.suit(&new)).or_insert(new).add(number, session);
+    }
+
+    fn touch(&mut self, id: LinkId) -> Option<&mut Link> {
+        self.touched.insert(id);
+        self.all.get_mut(&id)
+    }
+
+    pub(crate) fn say(&mut self, owner: Owner, said: &Said) {
+        let Some(&(id, number)) = self.places.get(&owner) else { return };
+        self.touch(id).into_iter().for_each(|link| link.items.push_back((number, Item::Say(said.encode().encode()))));
+    }
+
+    pub(crate) fn close(&mut self, owner: Owner) {
+        let Some((id, number)) = self.places.remove(&owner) else { return };
+        self.touch(id).into_iter().for_each(|link| link.remove(number));
+    }
+
+    /// A tenure is over.
+    pub(super) fn close_all(&mut self, id: WorkerId) {
+        while let Some((&owner, _)) = self.places.range((id, SessionId(0))..=(id, SessionId(u64::MAX))).next() {
+            self.close(owner);
+        }
+    }
+
+    /// Where a session is whose beats can be repeated.
+    pub(crate) fn shared(&self, id: WorkerId, session: SessionId) -> Option<Place> {
+        let place = *self.places.get(&(id, session))?;
+        (self.all.get(&place.0)?.state == State::Shared).then_some(place)
+    }
+
+    /// Says the last beat of a session again.
+    pub(crate) fn repeat(&mut self, now: Instant, (id, number): Place, by: WorkerId) {
+        self.touch(id).into_iter().for_each(|link| link.again.push((number, by, now)));
+    }
+
+    /// After a reload.
+    pub(super) fn set_times(&mut self, of: impl Fn(WorkerId) -> Option<Times>) {
+        for link in self.all.values_mut() {
+            link.times = link
+                .sessions
+                .values()
+                .filter_map(|session| of(session.owner.0))
+                .reduce(Times::with)
+                .unwrap_or(link.times);
+        }
+        self.touched.extend(self.all.keys());
+    }
+
+    pub(super) fn has(&self, id: LinkId) -> bool {
+        self.all.contains_key(&id)
+    }
+
+    pub(super) fn on_up(&mut self, id: LinkId, welcome: &List, out: &mut Vec<Action>) {
+        let old = self.beside(id).and_then(|old| Some((old, self.all.remove(&old)?)));
+        if let Some((_, old)) = &old {
+            self.all.insert(id, Link { state: State::Opening(NOBODY), ..old.another() });
+        }
+        let Some(link @ &mut Link { state: State::Opening(first), .. }) = self.touch(id) else {
+            // The one beside which it was opened has answered first.
+            return out.push(Action::CloseLink(id));
+        };
+        let (others, like) = (link.begin(first, bundle::first_session(welcome).is_some()), link.another());
+        self.hear((id, first), welcome);
+        others.into_iter().for_each(|session| self.place(session, like.another(), true));
+        let Some((old_id, old)) = old else { return };
+        out.push(Action::CloseLink(old_id));
+        for session in old.sessions.into_values() {
+            if session.is_up {
+                self.end(&session, SessionEvent::Dead)
+            } else {
+                self.place(session, like.another(), true)
+            }
+        }
+    }
+
+    /// The silent link beside which this one is being opened.
+    fn beside(&self, id: LinkId) -> Option<LinkId> {
+        self.all.iter().find(|(_, link)| link.second == Some(id)).map(|(old, _)| *old)
+    }
+
+    /// A node has answered. Gives what was repeated: for whom, when, and whether the answer is as before.
+    pub(super) fn on_said(
+        &mut self,
+        now: Instant,
+        id: LinkId,
+        message: &List,
+        out: &mut Vec<Action>,
+    ) -> Vec<(WorkerId, Instant, bool)> {
+        let Some(link) = self.touch(id) else { return Vec::new() };
+        if link.state != State::Shared {
+            link.on_answer(now, u64::MAX);
+            let only = link.sessions.keys().next().copied().filter(|_| link.state == State::Plain);
+            only.into_iter().for_each(|number| self.hear((id, number), message));
+            return Vec::new();
+        }
+        let Bundle { round, again, items } = match Bundle::decode(message) {
+            Ok(bundle) => bundle,
+            Err(error) => {
+                self.give_up(now, id, &error, out);
+                return Vec::new();
+            }
+        };
+        let (repeated, changed) = (link.on_answer(now, round), BTreeSet::from_iter(again));
+        for (number, item) in items {
+            match item {
+                Item::Say(message) => self.hear((id, number), &List::decode(&message).unwrap_or_default()),
+                Item::Open(_) | Item::Close => self.on_closed((id, number)),
+            }
+        }
+        repeated.into_iter().map(|(number, by, at)| (by, at, !changed.contains(&number))).collect()
+    }
+
+    /// A message of a session.
+    fn hear(&mut self, (id, number): Place, message: &List) {
+        let Some(session) = self.all.get_mut(&id).and_then(|link| link.sessions.get_mut(&number)) else { return };
+        let event = match core::mem::replace(&mut session.is_up, true) {
+            true => Heard::decode(message).map(|heard| SessionEvent::Heard(Box::new(heard))),
+            false => Welcome::decode(message).map(|welcome| SessionEvent::Welcome(welcome.node)),
+        };
+        let owner = session.owner;
+        let event =
+            event.inspect_err(|_| self.close(owner)).unwrap_or_else(|error| SessionEvent::Failed(error.to_string()));
+        self.news.push((owner, event));
+    }
+
+    fn on_closed(&mut self, (id, number): Place) {
+        match self.all.get_mut(&id).and_then(|link| Some((link.sessions.remove(&number)?, link.another()))) {
+            Some((session, _)) if session.is_up => {
+                self.end(&session, SessionEvent::Failed("the other side closed the connection".to_string()))
+            }
+            Some((session, new)) => self.place(session, new, false),
+            None => {}
+        }
+    }
+
+    fn end(&mut self, session: &Session, event: SessionEvent) {
+        self.places.remove(&session.owner);
+        self.news.push((session.owner, event));
+    }
+
+    pub(super) fn on_lost(&mut self, now: Instant, id: LinkId, loss: Loss) {
+        let Some(mut link) = self.all.remove(&id) else {
+            return self.beside(id).and_then(|old| self.touch(old)).into_iter().for_each(|old| old.lose_second(now));
+        };
+        let is_answer = !matches!(loss, Loss::Failed(_));
+        let event = match loss {
+            Loss::Refused(message) => SessionEvent::Refused { message, priority: None },
+            Loss::Unwelcome(why) | Loss::Failed(why) => SessionEvent::Failed(why),
+        };
+        let (State::Opening(first), true) = (link.state, is_answer) else {
+            for session in core::mem::take(&mut link.sessions).into_values() {
+                // One that has just been put on it has had no attempt yet.
+                if link.state == State::Shared && !session.is_up {
+                    self.place(session, link.another(), false);
+                } else {
+                    self.end(&session, event.clone());
+                }
+            }
+            return;
+        };
+        // The next one asks for itself.
+        link.sessions.remove(&first).into_iter().for_each(|session| self.end(&session, event.clone()));
+        self.touched.insert(id);
+        self.all.insert(id, Link { state: State::Wanted, ..link });
+    }
+
+    fn give_up(&mut self, now: Instant, id: LinkId, why: &impl core::fmt::Display, out: &mut Vec<Action>) {
+        out.push(Action::CloseLink(id));
+        self.on_lost(now, id, Loss::Failed(why.to_string()));
+    }
+
+    pub(super) const fn next_deadline(&self) -> Option<Instant> {
+        self.deadline
+    }
+
+    /// At the end of a turn: all that was said in it leaves together.
+    pub(super) fn flush(&mut self, now: Instant, out: &mut Vec<Action>) {
+        if self.deadline.take_if(|at| now >= *at).is_some() {
+            self.touched.extend(self.all.keys());
+        }
+        while let Some(id) = self.touched.pop_first() {
+            let Some(link) = self.all.get_mut(&id) else { continue };
+            link.send(now, id, out);
+            if link.sessions.is_empty() || link.lost_at().is_some_and(|at| now >= at) {
+                let why = alloc::format!("no answer for {:?}", link.times.patience);
+                self.give_up(now, id, &why, out);
+                continue;
+            }
+            if link.second_at().is_some_and(|at| now >= at) {
+                self.last_number += 1;
+                link.open_second(LinkId(self.last_number), out);
+            }
+            self.deadline = [self.deadline, link.lost_at(), link.second_at()].into_iter().flatten().min();
+        }
+    }
+}

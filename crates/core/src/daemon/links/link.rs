@@ -1,0 +1,197 @@
+//! One link to another node: its sessions, what waits to be said, and what has not been answered.
+
+use alloc::boxed::Box;
+use alloc::collections::{BTreeMap, VecDeque};
+use alloc::vec::Vec;
+
+use crate::daemon::action::{Action, LinkCall};
+use crate::daemon::ids::{LinkId, WorkerId};
+use crate::tenure::session::SessionId;
+use crate::time::{Duration, Instant};
+use crate::wire::bundle::{self, Bundle, Item, MAX_AGAIN};
+use crate::wire::nv::List;
+
+/// Messages that may be unanswered. What is said meanwhile waits, so a node that is behind gets fewer and larger ones.
+const WINDOW: usize = 16;
+
+/// A second link is opened when an answer has been waited for this part of a heartbeat: in time for the next renewal of the leases.
+const SECOND_PARTS: u32 = 2;
+
+/// But no sooner than this: a busy machine is late by as much.
+const LEAST_WAIT: Duration = Duration::from_millis(50);
+
+/// The number of a session that only opens a link.
+pub(super) const NOBODY: u64 = 0;
+
+/// Whose session it is, and how it is called there.
+pub(crate) type Owner = (WorkerId, SessionId);
+
+/// The last beat of this session is said again, for this tenure, which counts from then.
+type Again = (u64, WorkerId, Instant);
+
+/// What resources expect of their link.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Times {
+    pub(crate) heartbeat: Duration,
+    /// How long the other daemon may take to answer.
+    pub(crate) patience: Duration,
+}
+
+impl Times {
+    pub(super) fn with(self, other: Self) -> Self {
+        Self { heartbeat: self.heartbeat.min(other.heartbeat), patience: self.patience.max(other.patience) }
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct Link {
+    pub(super) call: LinkCall,
+    pub(super) times: Times,
+    pub(super) state: State,
+    pub(super) sessions: BTreeMap<u64, Session>,
+    pub(super) items: VecDeque<(u64, Item)>,
+    pub(super) again: Vec<Again>,
+    pub(super) unanswered: VecDeque<(u64, Vec<Again>)>,
+    pub(super) last_round: u64,
+    /// Since when an answer is waited for, and since when a second link.
+    pub(super) silence: Option<(Instant, Instant)>,
+    /// It is being opened beside this one.
+    pub(super) second: Option<LinkId>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum State {
+    Wanted,
+    /// With the hello of this session.
+    Opening(u64),
+    Shared,
+    /// The other node knows no bundles: it is one session.
+    Plain,
+}
+
+#[derive(Debug)]
+pub(super) struct Session {
+    pub(super) owner: Owner,
+    pub(super) hello: Vec<u8>,
+    pub(super) is_up: bool,
+}
+
+impl Link {
+    pub(super) fn new(call: LinkCall, times: Times) -> Self {
+        let (sessions, items, again, unanswered) = Default::default();
+        let call = LinkCall { hello: List::new(), ..call };
+        Self {
+            call,
+            times,
+            state: State::Wanted,
+            sessions,
+            items,
+            again,
+            unanswered,
+            last_round: 0,
+            silence: None,
+            second: None,
+        }
+    }
+
+    /// A new one to the same node.
+    pub(super) fn another(&self) -> Self {
+        Self::new(self.call.clone(), self.times)
+    }
+
+    pub(super) fn is_like(&self, other: &Self) -> bool {
+        (&self.call.address, &self.call.key) == (&other.call.address, &other.call.key)
+    }
+
+    /// It does the work of that one, too.
+    pub(super) fn suit(&mut self, other: &Self) {
+        self.times = self.times.with(other.times);
+        self.call.clone_from(&other.call);
+    }
+
+    pub(super) fn add(&mut self, number: u64, session: Session) {
+        if self.state == State::Shared {
+            self.items.push_back((number, Item::Open(session.hello.clone())));
+        }
+        self.sessions.insert(number, session);
+    }
+
+    pub(super) fn remove(&mut self, number: u64) {
+        self.sessions.remove(&number);
+        if self.state == State::Shared {
+            self.items.push_back((number, Item::Close));
+        }
+    }
+
+    /// It is up. Gives the sessions that have waited for that.
+    pub(super) fn begin(&mut self, first: u64, is_shared: bool) -> Vec<Session> {
+        self.state = if is_shared { State::Shared } else { State::Plain };
+        let mut others = core::mem::take(&mut self.sessions);
+        match others.remove(&first) {
+            Some(session) => _ = self.sessions.insert(first, session),
+            None => self.remove(first),
+        }
+        others.into_values().collect()
+    }
+
+    fn open(&self, id: LinkId, number: u64, session: &Session) -> Action {
+        let hello = bundle::with_first_session(List::decode(&session.hello).unwrap_or_default(), number);
+        Action::OpenLink(id, Box::new(LinkCall { hello, ..self.call.clone() }))
+    }
+
+    /// Opens it, or says what waits. The last words of a link without sessions wait for no answer.
+    pub(super) fn send(&mut self, now: Instant, id: LinkId, out: &mut Vec<Action>) {
+        if let (State::Wanted, Some((number, session))) = (self.state, self.sessions.first_key_value()) {
+            out.push(self.open(id, *number, session));
+            self.state = State::Opening(*number);
+        }
+        while self.state == State::Plain
+            && let Some((_, Item::Say(message))) = self.items.pop_front()
+        {
+            let message = List::decode(&message).unwrap_or_default();
+            // Only beats are answered.
+            self.silence = self.silence.or(message.u64("seq").map(|_| (now, now)));
+            out.push(Action::SayOnLink(id, message));
+        }
+        while !(self.items.is_empty() && self.again.is_empty())
+            && (self.unanswered.len() < WINDOW || self.sessions.is_empty())
+        {
+            let again: Vec<Again> = self.again.drain(..self.again.len().min(MAX_AGAIN)).collect();
+            self.last_round += 1;
+            let bundle =
+                Bundle::fill(self.last_round, again.iter().map(|(number, ..)| *number).collect(), &mut self.items);
+            out.push(Action::SayOnLink(id, bundle.encode()));
+            self.unanswered.push_back((self.last_round, again));
+            self.silence.get_or_insert((now, now));
+        }
+    }
+
+    /// The other node has spoken; what was repeated in the round that it answers.
+    pub(super) fn on_answer(&mut self, now: Instant, round: u64) -> Vec<Again> {
+        let is_next = self.unanswered.front().is_some_and(|(next, _)| *next == round);
+        let answered = is_next.then(|| self.unanswered.pop_front()).flatten();
+        if is_next || self.unanswered.is_empty() {
+            (self.silence, self.second) = (self.unanswered.front().map(|_| (now, now)), None);
+        }
+        answered.map_or_else(Vec::new, |(_, again)| again)
+    }
+
+    /// When it is lost, unless it answers.
+    pub(super) fn lost_at(&self) -> Option<Instant> {
+        Some(self.silence?.0 + self.times.patience)
+    }
+
+    /// When a second one is opened, unless it answers.
+    pub(super) fn second_at(&self) -> Option<Instant> {
+        Some(self.silence.filter(|_| self.second.is_none())?.1 + (self.times.heartbeat / SECOND_PARTS).max(LEAST_WAIT))
+    }
+
+    pub(super) fn open_second(&mut self, id: LinkId, out: &mut Vec<Action>) {
+        self.second = Some(id);
+        out.extend(self.sessions.values().next().map(|session| self.open(id, NOBODY, session)));
+    }
+
+    pub(super) fn lose_second(&mut self, now: Instant) {
+        (self.silence, self.second) = (self.silence.map(|(since, _)| (since, now)), None);
+    }
+}

@@ -1,0 +1,171 @@
+//! The daemon of the primary goes, and the next one finds its guardians.
+
+use alloc::vec;
+
+use crate::daemon::Action;
+use crate::hooks::Hook;
+use crate::supervisor::WorkerExit;
+use crate::testing::net::{A, B, Net, file};
+use crate::testing::{ms, s};
+use crate::types::Role;
+use crate::wire::request::Request;
+
+fn restart(net: &mut Net, resources: &[&str]) {
+    net.kill(A);
+    net.wait(ms(100));
+    net.start(A, &file(resources));
+}
+
+fn new_guardians(net: &Net) -> usize {
+    net.count(A, |action| matches!(action, Action::StartWorker { .. }))
+}
+
+#[test]
+fn the_next_daemon_goes_on_with_the_guardians_and_their_epochs() {
+    let mut net = Net::calm(&["q", "r"]);
+    let epochs = |net: &Net| ["q", "r"].map(|name| net.lease(name).epoch.unwrap());
+    let before = epochs(&net);
+    for lives in [s(0), ms(10), s(1), s(20)] {
+        restart(&mut net, &["q", "r"]);
+        net.wait(lives);
+    }
+    net.assert_undisturbed();
+    assert_eq!((epochs(&net), new_guardians(&net)), (before, 0));
+    assert!(!net.nodes[A].host.hooks.iter().any(|hook| matches!(hook, Hook::Role { .. })));
+}
+
+#[test]
+fn all_daemons_may_go_at_once() {
+    let mut net = Net::calm(&["r"]);
+    (0..3).for_each(|at| net.kill(at));
+    for at in 0..3 {
+        net.wait(ms(200));
+        net.start(at, &file(&["r"]));
+    }
+    net.wait(s(20));
+    net.assert_undisturbed();
+}
+
+#[test]
+fn a_start_that_runs_goes_on_and_is_not_called_again() {
+    // It ends under the next daemon, or while there is none.
+    for takes in [s(10), ms(50)] {
+        let mut net = Net::calm(&["r"]);
+        net.nodes[A].host.slow = Some((Hook::Start, takes));
+        net.nodes[A].host.running.clear();
+        net.until(s(1), |net| net.calls(A, Hook::Start) == 1);
+        net.forget();
+        restart(&mut net, &["r"]);
+        net.wait(s(20));
+        net.assert_undisturbed();
+        assert!(net.resource(A, "r").runs_here());
+    }
+}
+
+#[test]
+fn without_a_daemon_it_ends_with_its_permit_and_another_node_takes_over_after_the_budget() {
+    let mut net = Net::calm(&["r"]);
+    let until = net.permit_ends("r");
+    net.kill(A);
+    net.until(s(3), |net| !net.runs(A, "r"));
+    assert_eq!(net.now, until);
+    assert!(net.until(ms(1_500), |net| net.runs(B, "r")) >= s(1));
+}
+
+#[test]
+fn adoption_alone_prolongs_no_permit() {
+    let mut net = Net::calm(&["r"]);
+    let until = net.permit_ends("r");
+    net.cut_off(A);
+    restart(&mut net, &["r lease 20"]);
+    net.until(s(3), |net| !net.runs(A, "r"));
+    assert_eq!(net.now, until);
+}
+
+#[test]
+fn other_times_in_the_file_take_a_new_epoch_and_cost_no_lease() {
+    for resource in ["r lease 20", "r heartbeat_interval 0.2", "r stop_timeout 2"] {
+        let mut net = Net::calm(&["r"]);
+        let before = net.lease("r").epoch;
+        restart(&mut net, &[resource]);
+        net.wait(s(30));
+        assert!(net.lease("r").epoch > before, "{resource}");
+        net.assert_undisturbed();
+    }
+}
+
+#[test]
+fn what_another_script_has_started_is_stopped_by_its_own_guardian() {
+    let mut net = Net::calm(&["r"]);
+    restart(&mut net, &["r exec /new"]);
+    net.until(s(1), |net| !net.runs(A, "r"));
+    assert_eq!(new_guardians(&net), 0);
+    net.until(s(2), |net| net.runs(A, "r"));
+    assert_eq!(new_guardians(&net), 1);
+}
+
+#[test]
+fn what_has_left_the_file_is_stopped_and_its_votes_are_given_back() {
+    let mut net = Net::calm(&["q", "r"]);
+    restart(&mut net, &["q"]);
+    net.until(ms(500), |net| net.runs(B, "r"));
+    assert_eq!((net.runs(A, "q"), net.calls(A, Hook::Stop)), (true, 1));
+}
+
+#[test]
+fn an_adopted_resource_is_handed_over_at_once() {
+    let mut net = Net::calm(&["r"]);
+    restart(&mut net, &["r"]);
+    net.give(A, crate::daemon::Input::Stop);
+    net.until(ms(500), |net| net.runs(B, "r") && !net.is_up(A));
+}
+
+#[test]
+fn a_guardian_that_has_just_replaced_another_waits_by_the_lease_of_that_one() {
+    let mut net = Net::calm(&["r"]);
+    let until = net.permit_ends("r");
+    net.exits(A, "r", WorkerExit::Signal(9));
+    net.until(s(1), |net| new_guardians(net) == 1);
+    net.kill(A);
+    let permit = net.nodes[A].host.waiting()["r"].permit;
+    assert_eq!((permit.epoch, permit.until), (None, until));
+    net.start(A, &file(&["r"]));
+    net.wait(s(10));
+    net.assert_undisturbed();
+}
+
+#[test]
+fn the_lease_of_an_earlier_guardian_starts_nothing() {
+    let mut net = Net::calm(&["r"]);
+    net.cut_off(A);
+    net.nodes[A].host.running.clear();
+    net.exits(A, "r", WorkerExit::Signal(9));
+    net.wait(s(10));
+    assert_eq!(net.calls(A, Hook::Start), 0);
+}
+
+#[test]
+fn who_leaves_makes_a_short_lease_last_until_the_next_daemon() {
+    let resources = ["r heartbeat_interval 0.1"];
+    let mut net = Net::calm(&resources);
+    net.control(A, &Request::Leave);
+    net.until(ms(100), |net| !net.is_up(A));
+    net.wait(ms(1_500));
+    net.start(A, &file(&resources));
+    net.wait(s(5));
+    net.assert_undisturbed();
+    assert!(net.permit_ends("r") <= net.now + ms(300));
+}
+
+#[test]
+fn what_is_forced_runs_on_under_the_next_daemon() {
+    let file = file(&["r"]);
+    let mut net = Net::of([&file, &file, &file]);
+    (1..3).for_each(|at| net.kill(at));
+    net.control(A, &Request::SetRole { role: Role::Primary, resources: vec!["r".into()], force: true });
+    net.until(s(10), |net| net.resource(A, "r").runs_here());
+    net.forget();
+    restart(&mut net, &["r"]);
+    net.wait(s(20));
+    net.assert_undisturbed();
+}

@@ -1,0 +1,282 @@
+//! A calm resource: its [`Routine`] is repeated at each heartbeat, with a few bytes on each link and without waking its guardian. The node at the other end
+//! takes them for the beat that they stand for, and says only whether its answer would be another one. Whatever is not as it was ends the calm.
+//!
+//! A lease that is renewed here counts from before the first question, as any.
+
+use alloc::boxed::Box;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use core::ops::RangeInclusive;
+
+use super::{Context, Supervisor, standby};
+use crate::daemon::action::{Action, Probe};
+use crate::daemon::ids::{ConnId, WorkerId};
+use crate::daemon::input::Checked;
+use crate::daemon::links::Place;
+use crate::event::Event;
+use crate::failures::{said_by_parts, why_not_ready};
+use crate::hooks::{Exit, Hook, Outcome};
+use crate::lateness::Lateness;
+use crate::lease::rules::{Rule, is_off};
+use crate::pair::is_fenced_pair;
+use crate::routine::{FIRST_CALL_BEATS, Routine};
+use crate::tenure::input::Input;
+use crate::time::{Duration, Instant, next_beat};
+use crate::types::{Role, State};
+
+/// Heartbeats with a call of `status` are spread over so many moments of the interval, and the others are all at one: few and large messages.
+const GROUPS: u64 = 16;
+
+/// A guardian is asked for a sign of life after this time. It is asked at once when it is needed.
+const SIGN_TIME: Duration = Duration::from_secs(20);
+
+/// In heartbeats, that is so many at least and at most.
+const SIGN_BEATS: RangeInclusive<u32> = 2..=32;
+
+/// Of hundreds no more than so many are asked in a heartbeat: to wake one costs as much as ten calm heartbeats.
+const SIGNS_PER_BEAT: usize = 8;
+
+/// How late `status` is called is brought up to date after so many heartbeats.
+const LATENESS_BEATS: u32 = 8;
+
+/// A call of `status` that has not ended after its time limit, or after so many heartbeats, is left to the guardian.
+const LATE_BEATS: u32 = 3;
+
+/// Rounds whose answers still count: those that a lease of usual length may wait for.
+const MAX_ROUNDS: usize = 4;
+
+#[derive(Debug)]
+pub(super) struct Calm {
+    routine: Routine,
+    places: Vec<Place>,
+    /// Counts the heartbeats.
+    beat: u32,
+    /// Resources that have begun together are not looked at together.
+    shift: u32,
+    sign_beats: u32,
+    /// The last rounds of votes, the newest first: when each began, and how many it has got.
+    votes: [(Instant, usize); MAX_ROUNDS],
+    /// Until when they have renewed the lease.
+    until: Option<Instant>,
+    probe: Arc<Probe>,
+    check: Option<Check>,
+    lateness: Lateness,
+}
+
+/// A call of `status` that is under way.
+#[derive(Debug)]
+struct Check {
+    number: u64,
+    due: Instant,
+    /// Heartbeats since, but for those in which it has waited for the machine.
+    late: u32,
+}
+
+impl Supervisor {
+    /// Nothing is under way that the tenure does not know of.
+    fn may_be_calm(&self, now: Instant) -> bool {
+        let is_busy =
+            self.leaving || self.switchover.is_some() || self.wanted_by.is_some() || self.latest.told_at.is_some();
+        // Of two nodes the holder must be the first to notice that they do not hear each other.
+        let must_watch = self.peers.fence.is_busy() || (self.latest.acts_as_primary && is_fenced_pair(&self.settings));
+        // A node that has just called, and is not reached, is called back first.
+        let mut missing = self.lease_report().into_iter().flat_map(|lease| &lease.missing);
+        let span = self.settings.heartbeat_interval * FIRST_CALL_BEATS;
+        let is_called_back = missing.any(|(node, _)| self.peers.has_just_come(now, node, span));
+        !is_busy && !must_watch && !is_called_back && self.lease_is_late_at().is_none_or(|at| now < at)
+    }
+
+    pub(super) fn calm_down(&mut self, cx: &mut Context<'_>) -> Option<()> {
+        let id = self.running().filter(|_| self.latest.calm.is_none())?;
+        let mut routine = self.latest.tenure.as_ref()?.routine(cx.now).filter(|_| self.may_be_calm(cx.now))?;
+        let places =
+            routine.sessions.iter().map(|session| cx.common.links.shared(id, *session)).collect::<Option<_>>()?;
+        let heartbeat = self.settings.heartbeat_interval;
+        let shift = cx.common.routines.next_shift();
+        if cx.common.resources > 1 {
+            let is_spread = routine.status.is_some() && routine.status_beats == 1;
+            routine.due = in_step(routine.due, heartbeat, if is_spread { u64::from(shift) % GROUPS } else { 0 });
+        }
+        cx.common.routines.plan(routine.due, id);
+        let probe = Arc::new(Probe {
+            resource: self.settings.name.clone(),
+            exec: self.program().clone(),
+            limit: self.script_settings().status_timeout,
+            role: self.role,
+            epoch: routine.lease.as_ref().map(|held| held.ask.epoch),
+        });
+        let (sign_beats, (votes, lateness)) = (sign_beats(heartbeat, cx.common.resources), Default::default());
+        self.latest.calm = Some(Box::new(Calm {
+            routine,
+            places,
+            beat: 0,
+            shift,
+            sign_beats,
+            votes,
+            until: None,
+            probe,
+            check: None,
+            lateness,
+        }));
+        Some(())
+    }
+
+    /// From then on the lease is renewed by all means, and the guardian must be awake.
+    fn lease_is_late_at(&self) -> Option<Instant> {
+        Some(self.lease_until? - (self.settings.heartbeat_interval / 2).max(self.settings.lease / 6))
+    }
+
+    /// When the calm ends by itself.
+    pub(super) fn calm_ends(&self) -> Option<Instant> {
+        self.latest.calm.as_ref()?.routine.ends.into_iter().chain(self.lease_is_late_at()).min()
+    }
+
+    /// Ends the calm, if it is calm. `said`: by `status`, which is news.
+    pub(crate) fn wake(&mut self, cx: &mut Context<'_>, said: Option<Exit>) {
+        let (Some(calm), Some(tenure)) = (self.latest.calm.take(), &mut self.latest.tenure) else { return };
+        calm.until.into_iter().for_each(|until| tenure.carried_on(cx.now, until));
+        // A lost node is news for all resources in the same moment: their scripts keep their places in the heartbeat.
+        let status_at = if said.is_none() && cx.common.has_many() { calm.routine.due.max(cx.now) } else { cx.now };
+        tenure.wake(cx.now, status_at, said, calm.check.is_some());
+        cx.out.extend(calm.check.map(|check| Action::EndCheck(check.number)));
+        self.peers.fence.wake(cx.now);
+        self.tell(cx.now, Input::Timer);
+    }
+
+    /// The heartbeat that was planned for `due`. Says whether more has changed than that what is expected may come later.
+    pub(crate) fn repeat(&mut self, cx: &mut Context<'_>, id: WorkerId, due: Instant) -> bool {
+        let Some(calm) = self.latest.calm.as_deref_mut().filter(|calm| calm.routine.due == due) else { return false };
+        let (now, heartbeat) = (cx.now, self.settings.heartbeat_interval);
+        let has_own_vote = |held: &crate::routine::Held| self.peers.vote_again(now, &self.settings, &held.ask);
+        let is_over = self.lease_until.is_some_and(|until| now >= until);
+        if is_over || calm.is_stuck(cx, heartbeat) || !calm.routine.lease.as_ref().is_none_or(has_own_vote) {
+            self.wake(cx, None);
+            return true;
+        }
+        if calm.beat.is_multiple_of(calm.routine.beats) {
+            calm.places.iter().for_each(|place| cx.common.links.repeat(now, *place, id));
+        }
+        calm.votes.rotate_right(1);
+        (calm.votes[0], calm.beat) = ((now, 1), calm.beat.wrapping_add(1));
+        let beat = calm.beat.wrapping_add(calm.shift);
+        if calm.routine.status.is_some() && calm.check.is_none() && beat.is_multiple_of(calm.routine.status_beats) {
+            let number = cx.common.routines.checks.add(id);
+            calm.check = Some(Check { number, due: now, late: 0 });
+            cx.out.push(Action::Check(number, Arc::clone(&calm.probe)));
+        }
+        if beat.is_multiple_of(LATENESS_BEATS) {
+            self.report.iter_mut().for_each(|report| report.lateness = calm.lateness.worst(now, heartbeat));
+        }
+        calm.routine.due = next_beat(due, now, heartbeat);
+        cx.common.routines.plan(calm.routine.due, id);
+        let Some(tenure) = self.latest.tenure.as_mut().filter(|_| beat.is_multiple_of(calm.sign_beats)) else {
+            return false;
+        };
+        calm.until.into_iter().for_each(|until| tenure.carried_on(now, until));
+        cx.out.extend(tenure.ward_mut().ask(now).map(|brief| Action::Brief(id, brief)));
+        true
+    }
+
+    /// Another node has answered as before to what was repeated at `began`.
+    pub(crate) fn on_same_answer(&mut self, cx: &mut Context<'_>, id: WorkerId, began: Instant) -> Option<()> {
+        let calm = self.latest.calm.as_deref_mut()?;
+        let held = calm.routine.lease.as_ref()?;
+        let (_, votes) = calm.votes.iter_mut().find(|(at, _)| *at == began)?;
+        *votes += 1;
+        let until = if is_off(Rule::CountFromAsking) { cx.now } else { began } + held.lease;
+        if *votes == held.majority && self.lease_until.is_some_and(|old| cx.now < old && old < until) {
+            (calm.until, self.lease_until) = (Some(until), Some(until));
+            cx.out.push(Action::Deadline(id, until));
+            let lease = self.report.as_mut()?.lease.as_mut()?;
+            (lease.until, lease.runs_until) = (Some(until), Some(until));
+        }
+        Some(())
+    }
+
+    /// A call of `status` has ended. Says whether something follows from it.
+    pub(crate) fn on_checked(&mut self, cx: &mut Context<'_>, checked: Checked) -> bool {
+        let Checked { id, exit, took, output } = checked;
+        let Some(calm) = self.latest.calm.as_deref_mut() else {
+            self.tell(cx.now, Input::ScriptFree);
+            return true;
+        };
+        let Some(check) = calm.check.take_if(|check| check.number == id) else { return false };
+        calm.lateness.note(cx.now - took, Some(check.due));
+        if calm.routine.status.map(Exit::Code).as_ref() != Some(&exit) {
+            let (parts, outcome) = (said_by_parts(&calm.probe.exec, &output), Outcome::Ended(exit.clone()));
+            self.event(cx, Event::HookEnded { hook: Hook::Status, outcome, took, output, parts });
+        } else if self.role == Role::Primary
+            || self.lease_report().is_some_and(|lease| lease.not_ready.is_some() == why_not_ready(&output).is_some())
+        {
+            return false;
+        }
+        self.wake(cx, Some(exit));
+        true
+    }
+
+    /// Another node says its last beat again; whether nothing follows from it but what followed from the last one, and
+    /// the answer is the same. Otherwise it has to be heard as any ([`on_again`](Self::on_again)).
+    pub(crate) fn goes_on(&mut self, now: Instant, conn: ConnId) -> bool {
+        let is_calm =
+            !self.is_legacy() && self.switchover.is_none() && standby::unfit(now, self) == *self.peers.unfit();
+        if !is_calm || !self.peers.goes_on(now, &self.settings, conn, self.here()) {
+            return false;
+        }
+        let Some((node, state)) = self.peers.primary(conn) else { return true };
+        let holds = self.peers.has_heard(now, &self.settings, conn);
+        let is_known = match self.role {
+            Role::Init => true,
+            Role::Primary => false,
+            Role::Secondary => !holds || self.primary == Some(conn),
+            Role::Watchdog => state != State::Run || self.latest.watch.goes_on(now),
+        };
+        if is_known && holds {
+            self.notice.hear(now);
+            self.yielded.hear(node);
+        }
+        is_known
+    }
+
+    /// Another node says its last beat again; whether the answer is that of the last time.
+    pub(crate) fn on_again(&mut self, cx: &mut Context<'_>, conn: ConnId) -> bool {
+        let Some(said) = self.peers.repeat(conn) else { return false };
+        self.on_said(cx, conn, said);
+        self.peers.is_same(conn)
+    }
+}
+
+impl Calm {
+    /// Whether the script takes too long. Asked once in a heartbeat.
+    fn is_stuck(&mut self, cx: &Context<'_>, heartbeat: Duration) -> bool {
+        let Some(check) = &mut self.check else { return false };
+        if cx.common.routines.checks.holds_up(cx.now, check.number) {
+            self.lateness.note(cx.now, Some(check.due));
+            return false;
+        }
+        check.late += 1;
+        check.late >= LATE_BEATS || heartbeat * check.late >= self.probe.limit
+    }
+}
+
+/// The last heartbeat of a group that is not after `due`.
+fn in_step(due: Instant, heartbeat: Duration, group: u64) -> Instant {
+    let interval = u64::try_from(heartbeat.as_nanos()).unwrap_or(u64::MAX).max(1);
+    due - Duration::from_nanos(due.as_nanos().wrapping_add(interval / GROUPS * group) % interval)
+}
+
+/// After how many heartbeats the guardian of one of so many resources is asked for a sign of life.
+fn sign_beats(heartbeat: Duration, resources: usize) -> u32 {
+    let beats = SIGN_TIME.as_nanos() / heartbeat.as_nanos().max(1);
+    let beats = u32::try_from(beats).unwrap_or(u32::MAX).clamp(*SIGN_BEATS.start(), *SIGN_BEATS.end());
+    beats.max(u32::try_from(resources / SIGNS_PER_BEAT).unwrap_or(u32::MAX))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn of_hundreds_each_guardian_is_asked_less_often_for_a_sign_of_life() {
+        assert_eq!([1, 160, 1_000].map(|resources| sign_beats(Duration::from_secs(1), resources)), [20, 20, 125]);
+    }
+}

@@ -1,0 +1,527 @@
+//! The tenure of one role: all of a resource's state that is made anew when its role or its guardian changes. It is a part of the
+//! [`Supervisor`](crate::supervisor::Supervisor), which chooses the role.
+//!
+//! When to start and stop stands in `primary.rs` and `secondary.rs`, the lease and the other nodes in `members.rs`, the guardian as it is known here in
+//! `ward.rs`. No hook is run here and no connection is held.
+
+use alloc::boxed::Box;
+use alloc::collections::VecDeque;
+use alloc::string::{String, ToString};
+use alloc::vec::Vec;
+
+use crate::config::Address;
+use crate::config::Resource;
+use crate::event::{Event, GiveUp};
+use crate::failures::Failures;
+use crate::guardian::words::{Account, Command, Deed, Permit};
+use crate::hooks::Hook;
+use crate::lateness::Lateness;
+use crate::originals::polls::Polls;
+use crate::originals::served::turn_away;
+use crate::pause::Flag;
+use crate::time::{Duration, Instant};
+use crate::types::{Role, State};
+
+pub(crate) mod action;
+pub(crate) mod assignment;
+pub(crate) mod base;
+mod calls;
+mod ending;
+mod handover;
+
+pub(crate) mod finding;
+pub(crate) mod input;
+mod members;
+mod obedience;
+pub(crate) mod order;
+mod primary;
+pub(crate) mod report;
+mod routine;
+mod secondary;
+pub(crate) mod session;
+mod spacing;
+pub(crate) mod unreached;
+pub(crate) mod ward;
+mod watch;
+mod will;
+
+pub use crate::originals::{OriginalAction, OriginalInput};
+pub use action::Action;
+pub use assignment::{Assignment, LeasePart};
+pub(crate) use base::Base;
+use base::{EndMode, Ending};
+pub use finding::Finding;
+use handover::Handover;
+pub use input::Input;
+use members::Members;
+pub use order::Order;
+use primary::Primary;
+pub use report::{Farewell, LeaseReport, MAX_STATUSES, RemoteReport, Report};
+use secondary::Secondary;
+pub use session::{SessionEvent, SessionId};
+use spacing::Spacing;
+use ward::Ward;
+use watch::Watch;
+
+/// Why a primary has not even asked `status`.
+const ROLE_LASTS: &str = "the script has not ended for the event `role`, which may take until hook_timeout";
+
+/// The role machine and what the roles share.
+#[derive(Debug)]
+pub struct Tenure {
+    base: Base,
+    duty: Duty,
+    /// The other nodes and the lease; `None` among originals.
+    members: Option<Box<Members>>,
+    /// Since when nothing was worth a word.
+    calm_since: Instant,
+    /// The original whose failure has made this node primary.
+    replaces: Option<Address>,
+    handover: Option<Handover>,
+    /// One that is asked for: to this node, or to the best one.
+    early_handover: Option<Option<String>>,
+    /// This secondary is to ask the primary for the resource, as soon as it is ready for it.
+    fetches_until: Option<Instant>,
+    /// The end waits until then for calls that are under way.
+    greets_until: Option<Instant>,
+}
+
+#[derive(Debug)]
+enum Duty {
+    /// Only tells the script of the change to init.
+    Init,
+    Primary(Primary),
+    Secondary(Secondary),
+    /// With the lease: the supervisor tells it when to complain.
+    Watchdog {
+        hears_primary: bool,
+    },
+    /// A watchdog among originals.
+    Polls(Polls),
+}
+
+impl Duty {
+    /// A primary beats to this node.
+    const fn hears_primary(&self) -> bool {
+        match self {
+            Self::Secondary(secondary) => secondary.hears_primary(),
+            Self::Watchdog { hears_primary } => *hears_primary,
+            Self::Primary(_) | Self::Polls(_) | Self::Init => false,
+        }
+    }
+}
+
+impl Tenure {
+    /// Takes up a role.
+    pub fn new(now: Instant, assignment: Assignment) -> (Box<Self>, Vec<Action>) {
+        let mut tenure = Self::of(now, assignment);
+        if matches!(tenure.duty, Duty::Init) {
+            tenure.end(Farewell::AsOrdered, "", EndMode::Orderly);
+        }
+        // The lease that it was to keep may be over by now.
+        tenure.look_at_the_clock(now);
+        let actions = tenure.finish_turn(now);
+        (tenure, actions)
+    }
+
+    fn of(now: Instant, assignment: Assignment) -> Box<Self> {
+        let mut ward = Ward::new(now, assignment.adopted.clone());
+        if ward.has_begun() {
+            ward.tell(Command::Reconfigure(assignment::for_guardian(&assignment.resource)));
+        }
+        if assignment.only_stops() {
+            // Nobody renews the lease of that.
+            ward.tell(Command::Hurry);
+        }
+        let Assignment { node, resource, role, changed_from, replaces, lease, is_one_of_many, .. } = assignment;
+        let starts = ward.calls().any(|hook| hook == Hook::Start);
+        let mut base = Base {
+            resource,
+            state: if starts { State::Starting } else { State::Unknown },
+            attempts: u32::from(starts),
+            ward,
+            finished: VecDeque::new(),
+            last_status: None,
+            statuses: Vec::new(),
+            status_took: Duration::ZERO,
+            spacing: Spacing::new(is_one_of_many),
+            failures: Failures::default(),
+            not_ready: None,
+            watch: Watch::default(),
+            awaits_watch: false,
+            ending: None,
+            successor: None,
+            node,
+            flag: lease.as_ref().map(|part| Flag::new(now, part.pause.clone())).unwrap_or_default(),
+            leaves_running: false,
+            has_last_word: false,
+            secures_until: None,
+            // A watchdog stops nothing: it would wait for ever to have done so.
+            must_stop: role != Role::Watchdog && lease.as_ref().is_some_and(|part| part.must_stop),
+            hands_over: false,
+            next_link: 1,
+            reported: None,
+            report_due: now,
+            lateness: Lateness::default(),
+            out: Vec::new(),
+        };
+        if let Some(old) = changed_from {
+            base.call(Hook::Role { old, new: role }, "the role has changed");
+        }
+        let lease = lease.filter(|_| role != Role::Init);
+        let duty = match role {
+            Role::Init => Duty::Init,
+            Role::Primary => Duty::Primary(Primary::new(now, &base, replaces.as_ref(), lease.as_ref())),
+            Role::Secondary => Duty::Secondary(Secondary::new(now)),
+            Role::Watchdog if lease.is_some() => Duty::Watchdog { hears_primary: false },
+            Role::Watchdog => Duty::Polls(Polls::new(now, &base.resource)),
+        };
+        let members = lease.map(|part| {
+            let mut members = Box::new(Members::new(now, &base, role, &part));
+            if part.force {
+                members.force();
+            }
+            members
+        });
+        Box::new(Self {
+            base,
+            duty,
+            members,
+            calm_since: now,
+            replaces,
+            handover: None,
+            early_handover: None,
+            fetches_until: None,
+            greets_until: None,
+        })
+    }
+
+    /// Something happened: what shall be done?
+    pub fn handle(&mut self, now: Instant, input: Input) -> Vec<Action> {
+        if self.farewell().is_some() {
+            return Vec::new();
+        }
+        self.note_lateness(now);
+        self.look_at_the_clock(now);
+        match input {
+            Input::Timer => {}
+            Input::Order(order) => self.obey(now, order),
+            Input::Account(account) => self.on_account(now, account),
+            Input::ScriptFree => self.base.ward.hold(None),
+            Input::Link(link, event) => {
+                if let Some(members) = &mut self.members {
+                    members.on_link(now, &mut self.base, link, event);
+                }
+            }
+            Input::Original(said) => match (said, &mut self.duty) {
+                (OriginalInput::Link(link, event), Duty::Primary(primary)) => {
+                    primary.on_link(now, &mut self.base, link, event)
+                }
+                (OriginalInput::Polled { link, answer }, Duty::Polls(polls)) => {
+                    polls.on_answer(&mut self.base, link, answer);
+                }
+                (said, Duty::Secondary(secondary)) => secondary.hear_original(now, &mut self.base, said),
+                (said, _) => turn_away(&mut self.base, &said),
+            },
+        }
+        self.finish_turn(now)
+    }
+
+    /// Takes an account from which nothing follows but that a brief has come; says whether it is one.
+    pub(crate) fn takes_receipt(&mut self, now: Instant, account: &Account) -> bool {
+        let is_receipt = account.deeds.is_empty()
+            && !account.is.is_closed
+            && self.base.ward.has_begun()
+            && self.base.ending.is_none();
+        if is_receipt {
+            self.base.hear(now, account.clone());
+        }
+        is_receipt
+    }
+
+    fn on_account(&mut self, now: Instant, account: Account) {
+        if self.is_dormant() {
+            self.begin(now);
+        }
+        let mut deeds = self.base.hear(now, account);
+        deeds.retain(|deed| *deed != Deed::FollowsKilled || (self.members.is_some() && self.role() != Role::Watchdog));
+        if self.role() == Role::Primary && self.base.ending.is_none() && !self.base.ward.is_open() {
+            // A renewal has come too late for the guardian.
+            self.lose_lease(now, now);
+        }
+        deeds.into_iter().for_each(|deed| self.base.on_deed(now, deed));
+    }
+
+    /// Nobody is called and no vote is asked for before there is a guardian. A lease that is held is renewed meanwhile.
+    fn is_dormant(&self) -> bool {
+        !self.base.ward.has_begun() && self.members.as_deref().and_then(Members::epoch).is_none()
+    }
+
+    /// The silence of other nodes counts from now on.
+    fn begin(&mut self, now: Instant) {
+        match (&mut self.members, &mut self.duty) {
+            (Some(members), _) => members.begin(now),
+            (None, Duty::Primary(primary)) => *primary = Primary::new(now, &self.base, self.replaces.as_ref(), None),
+            (None, Duty::Polls(polls)) => *polls = Polls::new(now, &self.base.resource),
+            (None, _) => {}
+        }
+    }
+
+    /// When [`handle`](Self::handle) wants to be called with [`Input::Timer`] at the latest.
+    pub fn next_deadline(&self) -> Option<Instant> {
+        let ward = self.base.ward.next_deadline(self.base.heartbeat()).filter(|_| self.farewell().is_none());
+        self.due().into_iter().chain(ward).min()
+    }
+
+    fn due(&self) -> Option<Instant> {
+        if self.is_dormant() || self.farewell().is_some() {
+            return None;
+        }
+        let duty = match (&self.base.ending, &self.duty) {
+            (Some(ending), duty) => {
+                let touch = match duty {
+                    Duty::Primary(primary) if self.base.ward.is_ending() => Some(primary.next_touch(&self.base)),
+                    _ => None,
+                };
+                let goodbye = ending.goodbye_until.filter(|_| !self.base.ward.is_vital());
+                [touch, goodbye, self.base.secures_until, self.greets_until].into_iter().flatten().min()
+            }
+            (None, Duty::Watchdog { .. } | Duty::Init) => None,
+            (None, Duty::Primary(primary)) => Some(primary.next_deadline(&self.base)),
+            (None, Duty::Secondary(secondary)) => Some(secondary.next_deadline(&self.base)),
+            (None, Duty::Polls(polls)) => Some(polls.next_heartbeat()),
+        };
+        let members = self.members.as_deref().filter(|_| self.keeps_in_touch());
+        let members = members.map(|members| members.next_deadline(&self.base, self.duty.hears_primary()));
+        let lease = self.base.ward.permit_ends().filter(|_| self.role() == Role::Primary && self.base.ending.is_none());
+        [duty, members, lease, self.hands_over_until()].into_iter().flatten().min()
+    }
+
+    /// Until everything is stopped the lease is renewed: nobody else shall start meanwhile.
+    fn keeps_in_touch(&self) -> bool {
+        self.base.secures_until.is_some() || self.base.ending.is_none() || self.base.ward.is_ending()
+    }
+
+    /// How it has ended, when the guardian has been told to leave.
+    pub fn farewell(&self) -> Option<&Farewell> {
+        self.base.ending.as_ref().filter(|ending| ending.is_over).map(|ending| &ending.farewell)
+    }
+
+    pub(crate) const fn role(&self) -> Role {
+        match self.duty {
+            Duty::Init => Role::Init,
+            Duty::Primary(_) => Role::Primary,
+            Duty::Secondary(_) => Role::Secondary,
+            Duty::Watchdog { .. } | Duty::Polls(_) => Role::Watchdog,
+        }
+    }
+
+    pub(crate) const fn ward(&self) -> &Ward {
+        &self.base.ward
+    }
+
+    pub(crate) const fn ward_mut(&mut self) -> &mut Ward {
+        &mut self.base.ward
+    }
+
+    /// The settings in force.
+    pub fn resource(&self) -> &Resource {
+        &self.base.resource
+    }
+
+    /// Everything that depends on the time or on a hook that is over.
+    fn tick(&mut self, now: Instant) {
+        self.tick_members(now);
+        self.mind_lease(now);
+        while let Some(finished) = self.base.finished.pop_front() {
+            self.base.note_pace(now, &finished);
+            if self.base.ending.is_none() && !self.base.ward.is_ending() {
+                match &mut self.duty {
+                    Duty::Primary(primary) => primary.on_finished(now, &mut self.base, &finished),
+                    Duty::Secondary(secondary) => secondary.on_finished(&mut self.base, &finished),
+                    Duty::Watchdog { .. } | Duty::Polls(_) | Duty::Init => {}
+                }
+            }
+        }
+        self.mind_hand_over(now);
+        self.mind_fetch(now);
+        self.base.hands_over = self.handover.is_some() || self.early_handover.is_some();
+        if self.base.ending.is_none() {
+            match &mut self.duty {
+                Duty::Primary(primary) => {
+                    let why = primary.on_timer(now, &mut self.base, self.members.as_deref());
+                    why.into_iter().for_each(|why| self.give_up(why));
+                }
+                Duty::Secondary(secondary) => secondary.on_timer(now, &mut self.base),
+                Duty::Polls(polls) => polls.on_timer(now, &mut self.base),
+                Duty::Watchdog { .. } | Duty::Init => {}
+            }
+        }
+        if self.keeps_in_touch()
+            && let Some(members) = &mut self.members
+        {
+            members.tell_state(now, &mut self.base);
+        }
+        self.continue_ending(now);
+        // A `stop` may have begun only now, when the votes could not be kept.
+        if let (true, Duty::Primary(primary)) = (self.base.ward.is_ending(), &mut self.duty) {
+            primary.stay_in_touch(now, &mut self.base);
+        }
+        self.mind_lease(now);
+    }
+
+    /// The other nodes and the lease: what the role must know of it.
+    fn tick_members(&mut self, now: Instant) {
+        if !self.keeps_in_touch() {
+            return;
+        }
+        let hears_primary = self.duty.hears_primary();
+        let Some(members) = &mut self.members else { return };
+        members.on_timer(now, &mut self.base, hears_primary);
+        let is_ending = self.base.ending.is_some();
+        for news in members.take_news() {
+            match (news, &mut self.duty) {
+                (members::News::Won(grant), Duty::Secondary(_)) if !is_ending => self.base.tell(Finding::Won(grant)),
+                (members::News::Outranked { remote, theirs }, Duty::Primary(primary)) => {
+                    let ours = self.base.resource.priority;
+                    primary.outranked_by(GiveUp::Outranked { remote, theirs, ours });
+                }
+                (members::News::Forced { remote }, Duty::Primary(primary)) => {
+                    if self.base.state == State::Run && !is_ending {
+                        self.base.event(Event::RanTwice { remote: remote.clone() });
+                        self.base.ward.tell(Command::Hurry);
+                    }
+                    primary.outranked_by(GiveUp::Forced { remote });
+                }
+                (members::News::PrimaryRuns, Duty::Watchdog { .. }) => self.base.set_state(State::Run),
+                (members::News::Gone { holder, epoch }, Duty::Primary(_)) => {
+                    self.base.event(Event::LeaseTaken { by: holder, epoch });
+                }
+                _ => {}
+            }
+        }
+    }
+
+    /// Whatever comes first after a deadline shows how late this process is, be it the timer or not.
+    fn note_lateness(&mut self, now: Instant) {
+        let late = self.base.lateness.note(now, self.due());
+        self.base.spacing.note_late(now, late, self.base.heartbeat());
+        // A watchdog says so where it begins its count anew.
+        if late > self.base.heartbeat() / 2 && matches!(self.duty, Duty::Primary(_)) {
+            self.base.event(Event::WokeLate { by: late });
+        }
+    }
+
+    /// News that have waited while this process was frozen must not hide how long that was.
+    fn look_at_the_clock(&mut self, now: Instant) {
+        self.mind_lease(now);
+        let is_idle = self.base.ending.is_some() || self.is_dormant();
+        match &mut self.duty {
+            _ if is_idle => {}
+            Duty::Primary(primary) => {
+                let why = primary.look_at_the_clock(now, &self.base);
+                why.into_iter().for_each(|why| self.give_up(why));
+            }
+            Duty::Polls(polls) => polls.on_timer(now, &mut self.base),
+            Duty::Secondary(_) | Duty::Watchdog { .. } | Duty::Init => {}
+        }
+    }
+
+    /// Hands the lease to the guardian: here votes become the right to run. A primary whose lease is over gives up its role.
+    fn mind_lease(&mut self, now: Instant) {
+        let Some(members) = &mut self.members else { return self.mind_contact() };
+        if matches!(self.duty, Duty::Secondary(_)) && self.base.state == State::Stopped {
+            members.let_go();
+        }
+        self.base.ward.set_permit(members.permit());
+        let ended = self.base.ward.permit_ends().filter(|end| now >= *end);
+        if let (Some(end), Duty::Primary(_), None) = (ended, &self.duty, &self.base.ending) {
+            self.lose_lease(now, end);
+        }
+    }
+
+    fn lose_lease(&mut self, now: Instant, end: Instant) {
+        let (epoch, late) = (self.members.as_deref().and_then(Members::epoch), now.since(end));
+        self.base.event(Event::LeaseLost { epoch, late });
+        self.give_up(GiveUp::LeaseLost { late });
+    }
+
+    /// Among originals a primary that nobody hears gives up. When its daemon hangs, the guardian does so a moment later.
+    fn mind_contact(&mut self) {
+        let Duty::Primary(primary) = &mut self.duty else { return };
+        let base = &mut self.base;
+        let originals = primary.originals().filter(|_| base.ward.has_begun() && base.ending.is_none());
+        let until =
+            originals.and_then(|originals| originals.alone_at(&base.resource)).map(|at| at + base.heartbeat() / 4);
+        base.ward.set_permit(until.map(|until| Permit {
+            epoch: None,
+            until,
+            budget: crate::timing::terms(&base.resource).budget,
+        }));
+    }
+
+    fn finish_turn(&mut self, now: Instant) -> Vec<Action> {
+        if !self.is_dormant() {
+            self.tick(now);
+        }
+        // A machine that is late has the more reason to be calm.
+        if self
+            .base
+            .out
+            .iter()
+            .any(|action| matches!(action, Action::Event(event) if !matches!(event, Event::WokeLate { .. })))
+        {
+            self.calm_since = now;
+        }
+        // The guardian first: a question may free votes sooner than its permit has said so far.
+        let (heartbeat, will) = (self.base.heartbeat(), self.will());
+        let mut actions = self.base.ward.flush(now, heartbeat, will);
+        let report = (!self.is_dormant()).then(|| self.report(now));
+        if let Some(report) =
+            report.filter(|report| self.base.reported.as_ref() != Some(report) || now >= self.base.report_due)
+        {
+            self.base.report_due = now + heartbeat / 2;
+            self.base.reported = Some(report.clone());
+            let report = Report { statuses: core::mem::take(&mut self.base.statuses), ..report };
+            // Whoever acts on what follows may ask for the report.
+            actions.push(Action::Tell(Finding::Report(Box::new(report))));
+        }
+        actions.extend(core::mem::take(&mut self.base.out));
+        actions
+    }
+
+    fn report(&self, now: Instant) -> Report {
+        let remotes = match (&self.members, &self.duty) {
+            (Some(members), _) => members.remotes(now, &self.base),
+            (None, Duty::Primary(primary)) => primary.remotes(),
+            (None, Duty::Secondary(secondary)) => secondary.remotes(&self.base.resource),
+            (None, Duty::Polls(polls)) => polls.reports(),
+            (None, Duty::Watchdog { .. } | Duty::Init) => Vec::new(),
+        };
+        let ended = if let Duty::Primary(primary) = &self.duty { primary.ended_often(now).unwrap_or(0) } else { 0 };
+        let mut lease = self.members.as_deref().map(|members| members.report(now, &self.base));
+        if let (Some(lease), Duty::Primary(primary)) = (&mut lease, &self.duty)
+            && self.base.ending.is_none()
+            && lease.waits.is_none()
+        {
+            // It has the lease, and something else keeps it from starting.
+            let is_slow =
+                self.members.as_deref().is_some_and(|members| now.since(members.began()) >= self.base.heartbeat());
+            let is_told = is_slow && matches!(self.base.ward.calls().next(), Some(Hook::Role { .. }));
+            lease.waits = primary.waits_for().or(is_told.then_some(ROLE_LASTS)).map(ToString::to_string);
+        }
+        let lateness = self.base.lateness.worst(now, self.base.heartbeat());
+        let (state, attempts, statuses) = (self.base.state, self.base.attempts, Vec::new());
+        let failures = self.base.failures.told(ended > 0);
+        Report { state, attempts, ended, remotes, lease, lateness, statuses, failures }
+    }
+}
+
+#[cfg(test)]
+mod tests;
+
+#[cfg(test)]
+mod kill_tests;
+
+#[cfg(test)]
+mod pause_tests;

@@ -1,0 +1,109 @@
+//! Votes are given back: those of a lease that is over, and those that are of no use here.
+
+use alloc::collections::BTreeSet;
+use alloc::string::{String, ToString};
+
+use super::{Members, Over};
+use crate::event::Event;
+use crate::lease::{GivenBack, Refusal, Release};
+use crate::tenure::action::Action;
+use crate::tenure::base::Base;
+use crate::tenure::finding::Finding;
+use crate::tenure::session::SessionId;
+use crate::time::Instant;
+use crate::types::{Role, State};
+use crate::wire::peer::Said;
+
+/// A release with a successor keeps the votes for it during so many heartbeats.
+const RESERVE_BEATS: u32 = 2;
+
+impl Members {
+    /// Which lease was given back last.
+    pub(crate) fn note_given_back(&mut self, now: Instant, lease: Option<GivenBack>) {
+        let is_known = |lease: &GivenBack| self.given_back.as_ref().is_some_and(|known| known.lease == *lease);
+        if let Some(lease) = lease.filter(|lease| lease.node != self.claim.me() && !is_known(lease)) {
+            let holder = self.list.iter_mut().find(|member| member.node.as_ref() == Some(&lease.node));
+            holder.into_iter().for_each(|holder| holder.may_leave = true);
+            self.given_back = Some(Over { lease, told: BTreeSet::new() });
+            if !self.is_worth_asking() {
+                // Its answer tells whether it still votes.
+                self.wake(now);
+            }
+        }
+    }
+
+    /// A voter whose vote is bound by a lease that is over hears so from here, and is asked again. One that has promised more since keeps its word.
+    pub(super) fn pass_on_release(&mut self, now: Instant, base: &mut Base, voter: &str, refused: Option<&Refusal>) {
+        let Some(Refusal::Bound { holder, .. } | Refusal::Kept { holder }) = refused else { return };
+        let Some(over) = self.given_back.as_mut().filter(|over| over.lease.node == *holder && now < over.lease.until)
+        else {
+            return;
+        };
+        let Some(member) = self.list.iter().find(|member| member.is_up() && member.node.as_deref() == Some(voter))
+        else {
+            return;
+        };
+        if over.told.insert(voter.to_string()) {
+            let GivenBack { node, epoch, .. } = over.lease.clone();
+            member.say(base, Said::GivenBack { node, epoch });
+            self.candidacy.iter_mut().for_each(|candidacy| candidacy.freed_at = Some(now));
+        }
+    }
+
+    /// Gives the lease or the candidate's votes back. Only when the resource does not run here.
+    pub(crate) fn release(&mut self, base: &mut Base, successor: Option<String>) {
+        let reserve = base.heartbeat() * RESERVE_BEATS;
+        self.kept_by = None;
+        let release = self.claim.release(successor.clone(), reserve);
+        if self.may_run && base.state != State::Stopped {
+            // To those who have voted for both, what is given back now is also the lease under which it runs.
+            self.withheld = release.or(self.withheld.take());
+            return;
+        }
+        if self.role == Role::Primary {
+            // Those of a lease of before are given back as well, kept or not.
+            self.keep_until = None;
+        }
+        self.may_run = false;
+        // Whoever waits for the end of that lease need not wait any more.
+        let withheld = self.withheld.take().map(|release| Release { successor, reserve, ..release });
+        let ends_it = withheld.is_some();
+        let Some(release) = release.or(withheld) else { return };
+        let release = Release { was_held: release.was_held || ends_it, ..release };
+        if release.was_held {
+            base.event(Event::LeaseReleased { epoch: release.epoch, successor: release.successor.clone() });
+        }
+        self.tell_all(base, &Said::Release(release.clone()));
+        base.tell(Finding::Release(release));
+    }
+
+    /// At the end of a tenure. A lease that was won for the next tenure of this node stays.
+    pub(crate) fn release_at_end(&mut self, base: &mut Base, successor: Option<String>) {
+        self.candidacy = None;
+        if successor.as_deref() != Some(self.claim.me()) {
+            self.release(base, successor);
+        }
+    }
+
+    /// A secondary whose resource does not run has no use for a vote that is kept for it since it was primary, and nobody else would get it.
+    pub(super) fn give_back_kept(&self, base: &mut Base, link: SessionId, epoch: u64) {
+        if self.role != Role::Secondary || !self.runs_nothing(base) {
+            return;
+        }
+        base.act(Action::Say(link, Said::Release(Release::of_all(self.claim.me(), epoch))));
+    }
+
+    /// Another primary runs nothing either, and has kept its vote for itself.
+    pub(super) fn give_way_to_rival(&self, base: &mut Base) {
+        if self.role == Role::Primary && self.runs_nothing(base) {
+            // Each would wait for the vote that the other one has kept for itself.
+            base.tell(Finding::Release(Release::of_all(self.claim.me(), self.claim.highest())));
+        }
+    }
+
+    /// Whether nothing runs here and no votes are asked for.
+    pub(super) fn runs_nothing(&self, base: &Base) -> bool {
+        let is_idle = self.claim.epoch().is_none() && !self.claim.is_standing();
+        is_idle && !base.is_paused() && base.state == State::Stopped
+    }
+}

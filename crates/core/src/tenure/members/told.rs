@@ -1,0 +1,203 @@
+//! What is told of the other nodes, and of the way to the lease.
+
+use alloc::format;
+use alloc::string::{String, ToString};
+use alloc::vec::Vec;
+
+use super::Members;
+use super::member::{Link, Member, OTHER_NODES};
+use crate::fence::Testimony;
+use crate::fitness::Unfit;
+use crate::lease::Refusal;
+use crate::tenure::base::Base;
+use crate::tenure::report::{LeaseReport, RemoteReport};
+use crate::time::{Duration, Instant};
+use crate::types::{Role, State};
+use crate::wire::peer::Heard;
+
+impl Members {
+    /// Who refuses, and why. `now`: with the time that is left.
+    pub(super) fn told_why(&self, now: Option<Instant>) -> Vec<String> {
+        let told = |why: &Refusal, heard: Instant| why.after(now.map_or(Duration::MAX, |now| now.since(heard)));
+        self.refusals.iter().map(|(node, (why, heard))| format!("{node}: {}", told(why, *heard))).collect()
+    }
+
+    pub(crate) fn report(&self, now: Instant, base: &Base) -> LeaseReport {
+        let count = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
+        let is_forced = self.claim.is_forced();
+        let needs = (self.role == Role::Secondary).then(|| self.claim.voters().digest());
+        LeaseReport {
+            epoch: self.claim.epoch(),
+            until: self.claim.until().filter(|_| !is_forced),
+            is_asking: self.claim.is_standing(),
+            is_forced,
+            in_reach: count(self.reachable()),
+            votes: count(self.claim.votes(now)),
+            voters: count(self.claim.voters().len()),
+            turn_awaited: self
+                .list
+                .iter()
+                .any(|member| member.heard.as_ref().is_some_and(|heard| heard.waits_for_turn)),
+            waits: self.wants_lease().then(|| self.why_no_lease(Some(now))),
+            not_ready: base.not_ready.clone().filter(|_| self.role == Role::Secondary),
+            stands_for: self.claim.off().map(ToString::to_string),
+            highest: self.claim.highest(),
+            in_force: self.in_force(),
+            counts: self.counts.clone(),
+            runs_until: self.lease_ends().filter(|_| !is_forced),
+            promised: self.permit().map(|permit| permit.budget),
+            kept: count(self.claim.kept()),
+            pause: base.flag.pause().version,
+            know: self.know(base),
+            others: self.testimony(now, base),
+            unfit: self.list.iter().filter_map(|member| member.unfit(self.claim.me(), needs)).collect(),
+            missing: self.list.iter().filter_map(|member| member.why_missing(&base.resource)).collect(),
+            idle: self
+                .list
+                .iter()
+                .filter(|member| member.role() == Some(Role::Init))
+                .filter_map(|member| member.node.clone())
+                .collect(),
+        }
+    }
+
+    /// Who knows of the pause that is known here.
+    pub(super) fn know(&self, base: &Base) -> Vec<String> {
+        let knows = |member: &&Member| {
+            let pause = member.heard.as_ref().and_then(|heard| heard.pause.as_ref());
+            pause.is_some_and(|pause| pause.is(base.flag.pause()))
+        };
+        self.list.iter().filter(knows).filter_map(|member| member.node.clone()).collect()
+    }
+
+    fn in_force(&self) -> Vec<(String, u64)> {
+        let of = |member: &Member| Some((member.node.clone()?, member.heard.as_ref()?.in_force));
+        self.list.iter().filter_map(of).collect()
+    }
+
+    /// What keeps this node from the lease, in words.
+    /// `now`: with the time that is left, which is not for those who tell it but once.
+    pub(crate) fn why_no_lease(&self, now: Option<Instant>) -> String {
+        let (of, needed) = (self.claim.voters().len(), self.claim.voters().majority());
+        let in_reach = self.reachable();
+        if !self.can_win() {
+            return format!("waiting for votes: {in_reach} of {of} nodes in reach, needs {needed}");
+        }
+        let refusals = self.told_why(now);
+        let bound = self.list.iter().find_map(|member| {
+            let heard = member.heard.as_ref()?;
+            let holder = heard.bound.as_ref().filter(|holder| *holder != self.claim.me())?;
+            let (holder, left) = (holder.clone(), now.map_or(Duration::ZERO, |_| heard.bound_for));
+            let why = if heard.bound_kept { Refusal::Kept { holder } } else { Refusal::Bound { holder, left } };
+            Some(format!("{}: {why}", member.name()))
+        });
+        let why = if refusals.is_empty() { bound.into_iter().collect() } else { refusals };
+        let why = if why.is_empty() { String::new() } else { format!(" ({})", why.join("; ")) };
+        format!("waiting for votes: needs {needed} of {of}{why}")
+    }
+
+    /// A node in reach that is, or may be, running the resource.
+    pub(crate) fn that_runs(&self) -> Option<(String, Role, State)> {
+        let may_run = self.list.iter().filter_map(|member| {
+            let heard = member.heard.as_ref()?;
+            let may_run = matches!(heard.state, State::Run | State::Starting | State::Stopping);
+            (may_run && heard.role != Role::Watchdog).then(|| (member.name(), heard.role, heard.state))
+        });
+        // One that runs it for certain is the one to wait for.
+        may_run.max_by_key(|(_, role, state)| (*role, *state) == (Role::Primary, State::Run))
+    }
+
+    fn named(&self, node: &str) -> Option<&Member> {
+        self.list.iter().find(|member| member.node.as_deref() == Some(node))
+    }
+
+    fn heard_of(&self, node: &str) -> Option<&Heard> {
+        self.named(node)?.heard.as_ref()
+    }
+
+    /// Whether a node has answered over the connection that is in use.
+    pub(crate) fn is_connected(&self, node: &str) -> bool {
+        self.heard_of(node).is_some()
+    }
+
+    /// Whether a node is being called, or has just become secondary and looks whether the resource runs there.
+    pub(crate) fn may_be_ready_soon(&self, node: &str) -> bool {
+        let Some(heard) = self.heard_of(node) else {
+            let may_be_it = |member: &&Member| member.node.as_deref().is_none_or(|named| named == node);
+            let is_called = |member: &Member| !matches!(member.link, Link::Down) && member.unreached.why().is_none();
+            return self.claim.voters().contains(node) && self.list.iter().filter(may_be_it).any(is_called);
+        };
+        heard.role == Role::Secondary
+            && matches!(heard.state, State::Unknown | State::Stopping)
+            && heard.unfit.script.is_none()
+    }
+
+    /// Why `node` cannot take over the resource now; `None`: it can.
+    pub(crate) fn why_not_ready(&self, node: &str) -> Option<String> {
+        match self.heard_of(node) {
+            None => Some(format!("{node} is not connected")),
+            Some(heard) if heard.role != Role::Secondary => Some(format!("{node} is {} and not secondary", heard.role)),
+            Some(heard) if heard.counts_others_than(self.claim.voters().digest()) => {
+                Some(format!("{node} would not get the votes: {OTHER_NODES}"))
+            }
+            Some(Heard { unfit: Unfit { parts: Some(why), .. }, .. }) => Some(format!("{node} cannot run it: {why}")),
+            Some(Heard { unfit: unfit @ Unfit { takeover: Some(why), .. }, .. }) if unfit.is_not_ready() => {
+                Some(format!("{node} is not to have it: {why}"))
+            }
+            Some(heard) if heard.state == State::Unknown && heard.unfit.script.is_none() => {
+                Some(format!("{node} does not know yet whether the resource runs there: try again in a moment"))
+            }
+            Some(heard) if heard.state != State::Stopped => {
+                let why = heard.unfit.script.as_ref().map_or(String::new(), |why| format!(" ({why})"));
+                Some(format!("the resource is {} on {node}{why}", heard.state))
+            }
+            Some(_) => None,
+        }
+    }
+
+    /// Whether a node has answered the last beat.
+    pub(crate) fn has_answered(&self, node: &str) -> bool {
+        self.named(node).is_some_and(|member| match (&member.link, &member.heard) {
+            (Link::Up { seq, .. }, Some(heard)) => heard.seq == *seq,
+            _ => false,
+        })
+    }
+
+    /// Whether a node in reach would take the resource over if it were given up here.
+    pub(crate) fn has_standby(&self) -> bool {
+        self.list
+            .iter()
+            .filter_map(|member| member.heard.as_ref())
+            .any(|heard| heard.unfit.would_follow() && (heard.role, heard.state) == (Role::Secondary, State::Stopped))
+    }
+
+    /// The secondary to hand the resource over to when the operator names none: the best of those that are ready, if any is.
+    pub(crate) fn best_successor(&self) -> Option<String> {
+        let secondaries = self.list.iter().filter(|member| member.role() == Some(Role::Secondary));
+        let rated = secondaries.filter_map(|member| {
+            let (node, heard) = (member.node.clone()?, member.heard.as_ref()?);
+            let is_ready = self.why_not_ready(&node).is_none();
+            Some((!is_ready, heard.unfit.takeover.is_some(), heard.priority, node))
+        });
+        rated.min().map(|(.., node)| node)
+    }
+
+    /// What the supervisor must know of the others, to decide whether one is to be fenced.
+    fn testimony(&self, now: Instant, base: &Base) -> Testimony {
+        Testimony::of(now, &base.resource, self.claim.voters().digest(), self.list.iter().filter_map(Member::witness))
+    }
+
+    pub(crate) fn remotes(&self, now: Instant, base: &Base) -> Vec<RemoteReport> {
+        // An answer takes milliseconds: a node that owes one for a whole heartbeat is shown as gone, though it is given up only after `timeout`.
+        let owes = |member: &Member| match member.link {
+            Link::Up { waits_since, .. } => waits_since.is_some_and(|since| now.since(since) >= base.heartbeat()),
+            Link::Down | Link::Connecting(_) => false,
+        };
+        let report = |member: &Member| match (self.role, member.heard.as_ref().filter(|_| !owes(member))) {
+            (Role::Watchdog, Some(heard)) => RemoteReport::Polled(Some(heard.role), heard.state),
+            (Role::Watchdog, None) => RemoteReport::Polled(None, State::Unknown),
+            (_, heard) => RemoteReport::Connected(heard.is_some()),
+        };
+        self.list.iter().filter(|member| !member.is_friend).map(report).collect()
+    }
+}

@@ -1,0 +1,448 @@
+//! The primary: when to start, when to stop again, when to give the role up.
+//!
+//! At every heartbeat it asks `status`. It starts only with the lease (there is none among originals), and when no node in reach runs the resource. It
+//! gives up when starting does not help and another node could have it, and when a better primary is there.
+
+use alloc::format;
+use alloc::string::{String, ToString};
+use alloc::vec::Vec;
+
+use crate::complaints::Complaints;
+use crate::config::{Address, Resource};
+use crate::event::{Event, GiveUp};
+use crate::guardian::words::Command;
+use crate::hooks::{Exit, Finished, Hook, Outcome};
+use crate::lease::FOR_EVER;
+use crate::lease::rules::{Rule, is_off};
+use crate::originals::secondaries::Secondaries;
+use crate::tenure::assignment::LeasePart;
+use crate::tenure::base::{Base, answer_of};
+use crate::tenure::members::Members;
+use crate::tenure::report::RemoteReport;
+use crate::tenure::session::SessionEvent;
+use crate::tenure::session::SessionId;
+use crate::time::{Duration, Instant, next_beat};
+use crate::types::{Role, State};
+
+#[derive(Debug, Default)]
+pub(crate) struct Primary {
+    next_heartbeat: Instant,
+    /// The other nodes, where they are originals. With the lease they are the business of [`Members`].
+    originals: Option<Secondaries>,
+    /// The last `status` found that the resource does not run; it is to be started as soon as that is allowed.
+    wants_start: bool,
+    /// What the script said last, of a `start` or a `status`, means that the resource runs.
+    believed_running: bool,
+    /// A tenure before this one had the lease, and the script has said nothing since.
+    is_heir: bool,
+    /// When it has ended by itself.
+    ends: Complaints,
+    /// It has just done so.
+    has_ended: bool,
+    /// When it was told last that this is too often.
+    told_ends: Option<Instant>,
+    /// Starting does not help, which was told, and no other node can take it over: when it is tried again.
+    tries_again_at: Option<Instant>,
+    /// `start` has ended and the `status` that follows it at once has not: that one counts no attempt.
+    just_started: bool,
+    /// The last `start` has failed: some of it may run.
+    runs_in_part: bool,
+    /// With the lease: when what runs without it was told to stop, last.
+    stopped_without: Option<Instant>,
+    /// The first and the last time that the script could not be asked, though the resource ran when it last answered.
+    unasked: Option<(Instant, Instant)>,
+    /// Since when another node would start it.
+    standby_since: Option<Instant>,
+    /// Since when the start waits for what other nodes say of themselves.
+    waits_for_others: Option<Instant>,
+    wait: Option<Wait>,
+    outranked: Option<GiveUp>,
+}
+
+/// What the start waits for.
+#[derive(Debug)]
+struct Wait {
+    why: String,
+    since: Instant,
+    /// The administrator was told.
+    is_told: bool,
+}
+
+/// Whether the resource is started now.
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum MayStart {
+    /// It runs, or what runs at the moment will tell whether it does.
+    NotAsked,
+    /// Not before this is over.
+    Waits(String),
+    /// It was tried as often as it may.
+    TooManyAttempts(u32),
+    Yes,
+}
+
+impl Primary {
+    /// `replaces` is the original whose failure made this node primary.
+    pub(crate) fn new(now: Instant, base: &Base, replaces: Option<&Address>, lease: Option<&LeasePart>) -> Self {
+        Self {
+            next_heartbeat: now,
+            originals: lease.is_none().then(|| Secondaries::new(now, &base.resource, replaces)),
+            is_heir: lease.is_some_and(|part| part.keep_until.is_some()),
+            ..Self::default()
+        }
+    }
+
+    /// Another node is primary, and better.
+    pub(crate) fn outranked_by(&mut self, give_up: GiveUp) {
+        self.outranked = Some(give_up);
+    }
+
+    /// Nothing waits to be done at the next heartbeat but what is done at each.
+    pub(crate) const fn is_calm(&self) -> bool {
+        self.believed_running && !self.wants_start && !self.just_started && self.outranked.is_none()
+    }
+
+    /// After a routine: when the next heartbeat is due.
+    pub(crate) const fn wake(&mut self, at: Instant) {
+        self.next_heartbeat = at;
+    }
+
+    pub(crate) fn next_deadline(&self, base: &Base) -> Instant {
+        let alone = self.originals.as_ref().and_then(|originals| originals.alone_at(&base.resource));
+        self.next_touch(base).min(alone.unwrap_or(FOR_EVER))
+    }
+
+    /// When [`stay_in_touch`](Self::stay_in_touch) wants to be called next.
+    pub(crate) fn next_touch(&self, base: &Base) -> Instant {
+        let answer = self.originals.as_ref().and_then(|originals| originals.next_answer(&base.resource));
+        self.next_heartbeat.min(answer.unwrap_or(FOR_EVER))
+    }
+
+    /// While the resource is stopped at the end: an original that hears nothing might take over before that is done.
+    pub(crate) fn stay_in_touch(&mut self, now: Instant, base: &mut Base) {
+        let is_due = now >= self.next_heartbeat;
+        if is_due {
+            self.next_heartbeat = next_beat(self.next_heartbeat, now, base.heartbeat());
+        }
+        if let Some(originals) = &mut self.originals {
+            originals.drop_silent(now, base);
+            if is_due {
+                originals.beat(now, base, false);
+            }
+        }
+    }
+
+    /// The other nodes, where they are originals.
+    pub(crate) const fn originals(&mut self) -> Option<&mut Secondaries> {
+        self.originals.as_mut()
+    }
+
+    pub(crate) fn remotes(&self) -> Vec<RemoteReport> {
+        self.originals.as_ref().map_or_else(Vec::new, Secondaries::reports)
+    }
+
+    /// Whether nobody has heard this node for too long; the lease says that by itself. It is asked before any news are heard: after this process was
+    /// frozen, they are old.
+    pub(crate) fn look_at_the_clock(&mut self, now: Instant, base: &Base) -> Option<GiveUp> {
+        self.originals.as_mut()?.look_at_the_clock(now, &base.resource)
+    }
+
+    /// What is due by now: the next `status`, a start that was waited for, a stop without the lease. Says when the role is to be given up.
+    pub(crate) fn on_timer(&mut self, now: Instant, base: &mut Base, members: Option<&Members>) -> Option<GiveUp> {
+        if let Some(originals) = &mut self.originals {
+            originals.mind_beginning(now, &base.resource);
+        }
+        if base.is_paused() {
+            self.outranked = None;
+        }
+        if let Some(give_up) = self.outranked.take().or_else(|| self.look_at_the_clock(now, base)) {
+            return Some(give_up);
+        }
+        if let Some(originals) = &mut self.originals {
+            originals.drop_silent(now, base);
+        }
+        if now >= self.next_heartbeat {
+            self.next_heartbeat = next_beat(self.next_heartbeat, now, base.heartbeat());
+            self.beat(now, base);
+        }
+        // Without another node that would start it nothing is won.
+        let has_standby = members.is_none_or(Members::has_standby);
+        self.standby_since = has_standby.then(|| self.standby_since.unwrap_or(now));
+        if let Some(silence) = self.is_helpless(now, base) {
+            return Some(GiveUp::ScriptFails(silence));
+        }
+        self.stop_without_lease(now, base, members);
+        self.start_if_allowed(now, base, members)
+    }
+
+    /// For how long the script could not be asked, when that is too long: the resource may have died since, and no other node may start it
+    /// while this one holds the lease.
+    fn is_helpless(&self, now: Instant, base: &Base) -> Option<Duration> {
+        let patience = (base.heartbeat() * base.resource.attempts).max(MIN_SCRIPT_PATIENCE);
+        // A script that was missing everywhere may be back here, too, when another node has it again.
+        let (since, _) = self.unasked.filter(|(_, last)| self.standby_since.is_some_and(|standby| standby <= *last))?;
+        let silence = now.since(since);
+        (self.originals.is_none() && !base.is_paused() && silence >= patience).then_some(silence)
+    }
+
+    /// What runs here, started by whomever, though this node has not got the lease, may run elsewhere as well.
+    fn stop_without_lease(&mut self, now: Instant, base: &mut Base, members: Option<&Members>) {
+        let is_let = members.is_none() || base.ward.permit().is_some();
+        if is_let || base.state == State::Stopped {
+            base.must_stop = false;
+        }
+        let is_early = self.stopped_without.is_some_and(|last| now.since(last) < base.heartbeat());
+        if is_let || is_early || is_off(Rule::KeepUntil) || !self.believed_running || base.is_calling(Hook::Stop) {
+            return;
+        }
+        self.stopped_without = Some(now);
+        self.wants_start = false;
+        // An earlier tenure has run it under a lease that may be over at any moment.
+        if base.must_stop {
+            base.ward.tell(Command::Hurry);
+        }
+        base.event(Event::RunsWithoutLease);
+        base.stop_now("it runs without the lease");
+    }
+
+    pub(crate) fn on_finished(&mut self, now: Instant, base: &mut Base, finished: &Finished) {
+        match finished.hook {
+            Hook::Start => {
+                self.just_started = true;
+                self.believed_running = finished.outcome.is_success();
+                self.runs_in_part = !self.believed_running;
+                base.call(Hook::Status, "start has ended");
+            }
+            Hook::Stop | Hook::Kill => {
+                let stopped = finished.outcome.is_success();
+                (self.believed_running, self.runs_in_part) = (false, false);
+                base.set_state(if stopped { State::Stopped } else { State::Failed });
+                if !stopped {
+                    base.event(Event::MayStillRun);
+                }
+                base.call(Hook::Status, "stop has ended");
+            }
+            Hook::Status if finished.outcome.is_unasked() && (self.believed_running || self.is_heir) => {
+                self.leave_alone(now, base)
+            }
+            Hook::Status => {
+                // One that takes too long to answer tells of the machine.
+                let is_answer = matches!(finished.outcome, Outcome::Ended(Exit::Code(_)));
+                let answer = answer_of(&finished.outcome);
+                if is_answer && answer != State::Run && self.believed_running && !self.just_started && !base.is_paused()
+                {
+                    self.ends.add(now);
+                    self.has_ended = true;
+                }
+                self.on_status(base, answer);
+            }
+            Hook::Connect | Hook::Disconnect | Hook::Complain | Hook::Role { .. } => {}
+        }
+    }
+
+    fn on_status(&mut self, base: &mut Base, answer: State) {
+        let just_started = core::mem::take(&mut self.just_started);
+        (self.unasked, self.is_heir) = (None, false);
+        self.believed_running = answer == State::Run;
+        if answer == State::Run {
+            (base.attempts, self.tries_again_at, self.runs_in_part) = (0, None, false);
+            base.set_state(State::Run);
+            base.watch(true);
+        } else if !just_started {
+            // A stop that failed and a status that knows nothing: it may still run.
+            if base.state != State::Failed || answer == State::Stopped {
+                base.set_state(answer);
+            }
+        }
+        self.wants_start = answer != State::Run && !just_started;
+    }
+
+    /// How often it has ended by itself of late, when that is too often. One that has stayed up for longer than that takes on average is well again.
+    pub(crate) fn ended_often(&self, now: Instant) -> Option<u32> {
+        let stays_up = self.ends.within(now, OFTEN_WITHIN / OFTEN) == 0;
+        Some(self.ends.within(now, OFTEN_WITHIN)).filter(|times| *times >= OFTEN && !stays_up)
+    }
+
+    /// Whatever keeps the script from being started (the machine is out of processes, the file is gone) is no news of the resource: what runs
+    /// goes on, until it has lasted for too long ([`is_helpless`](Self::is_helpless)).
+    fn leave_alone(&mut self, now: Instant, base: &mut Base) {
+        self.just_started = false;
+        self.wants_start = false;
+        self.unasked = Some((self.unasked.map_or(now, |(since, _)| since), now));
+        if base.state != State::Unknown {
+            base.event(Event::LeftAlone);
+            base.set_state(State::Unknown);
+        }
+    }
+
+    /// News of a connection to an original.
+    pub(crate) fn on_link(&mut self, now: Instant, base: &mut Base, link: SessionId, event: SessionEvent) {
+        let Some(originals) = &mut self.originals else { return };
+        let is_answer = matches!(event, SessionEvent::Answer { .. });
+        if let Some(better) = originals.on_link(now, base, link, event) {
+            self.outranked = Some(better);
+        }
+        if is_answer {
+            self.stop_if_remote_runs(base);
+        }
+    }
+
+    pub(crate) fn reconfigure(&mut self, now: Instant, base: &mut Base, before: &Resource) {
+        if let Some(originals) = &mut self.originals {
+            originals.reconfigure(now, base, before);
+        }
+        self.next_heartbeat = self.next_heartbeat.min(now + base.heartbeat());
+    }
+
+    fn beat(&mut self, now: Instant, base: &mut Base) {
+        if let Some(originals) = &mut self.originals {
+            originals.beat(now, base, true);
+        }
+        let is_spared = (self.is_calm() && base.watch.spares_status(now)) || base.spacing.spares_status(now);
+        if !is_spared && !base.is_busy() {
+            base.call(Hook::Status, "heartbeat");
+        }
+        self.stop_if_remote_runs(base);
+    }
+
+    fn stop_if_remote_runs(&mut self, base: &mut Base) {
+        if !matches!(base.state, State::Run | State::Starting | State::Failed) || base.is_calling(Hook::Stop) {
+            return;
+        }
+        // One that is stopping may have found no more than a script that gives no answer: no reason to stop what runs well here.
+        if let Some((remote, state)) = self.originals.as_ref().and_then(Secondaries::that_runs) {
+            base.event(Event::RemoteRunsToo { remote: remote.clone(), state });
+            self.wants_start = false;
+            self.just_started = false;
+            base.stop_now(format!("{remote} reports {state}"));
+        }
+    }
+
+    fn start_if_allowed(&mut self, now: Instant, base: &mut Base, members: Option<&Members>) -> Option<GiveUp> {
+        if let Some(give_up) = self.mind_ends(now, base, members) {
+            return Some(give_up);
+        }
+        self.mind_others(now, base, members);
+        let verdict = self.may_start(now, base, members);
+        let wait = match &verdict {
+            MayStart::NotAsked => return None,
+            MayStart::Waits(why) => Some(why.clone()),
+            MayStart::Yes | MayStart::TooManyAttempts(_) => None,
+        };
+        if let Some(why) = wait.as_ref().filter(|_| !base.is_paused() && core::mem::take(&mut self.runs_in_part)) {
+            // Another node may run it while that lasts.
+            base.stop_now(format!("its start has failed, and another one waits: {why}"));
+        }
+        self.tell_wait(now, base, wait);
+        match verdict {
+            MayStart::NotAsked | MayStart::Waits(_) => return None,
+            // What keeps it from running may be over at any moment, here as well.
+            MayStart::TooManyAttempts(attempts) if members.is_some_and(|members| !members.has_standby()) => {
+                if self.tries_again_at.is_some_and(|at| now < at) {
+                    return None;
+                }
+                self.wants_start = false;
+                if self.tries_again_at.replace(now + base.heartbeat().max(VAIN_PAUSE)).is_none() {
+                    base.event(Event::StartsInVain { attempts });
+                }
+            }
+            MayStart::TooManyAttempts(attempts) => {
+                self.wants_start = false;
+                return Some(GiveUp::StartsFailed(attempts));
+            }
+            MayStart::Yes => self.wants_start = false,
+        }
+        let limit = base.resource.attempts;
+        base.attempts = (base.attempts + 1).min(limit);
+        let attempt = base.attempts;
+        base.event(Event::Starting { attempt, of: limit });
+        base.set_state(State::Starting);
+        base.call(Hook::Start, format!("attempt {attempt} of {limit}"));
+        None
+    }
+
+    /// One that is always started again looks well to who looks now and then, and may do better on another node.
+    fn mind_ends(&mut self, now: Instant, base: &mut Base, members: Option<&Members>) -> Option<GiveUp> {
+        let times = self.ended_often(now).filter(|_| core::mem::take(&mut self.has_ended))?;
+        if members.is_some_and(Members::has_standby) {
+            return Some(GiveUp::EndsOften { times, within: OFTEN_WITHIN });
+        }
+        if self.told_ends.is_none_or(|told| now.since(told) >= OFTEN_WITHIN) {
+            self.told_ends = Some(now);
+            base.event(Event::EndsOften { times, within: OFTEN_WITHIN });
+        }
+        None
+    }
+
+    /// Tells what the start waits for when that lasts: the others' answers come one after the other, each with less to wait for.
+    fn tell_wait(&mut self, now: Instant, base: &mut Base, wait: Option<String>) {
+        if self.wait.as_ref().map(|wait| &wait.why) != wait.as_ref() {
+            self.wait = wait.map(|why| Wait { why, since: now, is_told: false });
+        }
+        if let Some(wait) = &mut self.wait
+            && !wait.is_told
+            && now.since(wait.since) >= base.heartbeat() / 2
+        {
+            wait.is_told = true;
+            base.event(Event::StartWaits { why: wait.why.clone() });
+        }
+    }
+
+    /// The decision to start.
+    fn may_start(&self, now: Instant, base: &Base, members: Option<&Members>) -> MayStart {
+        if !self.wants_start || base.is_busy() || base.hands_over {
+            return MayStart::NotAsked;
+        }
+        let wait = match members {
+            _ if base.is_paused() => Some(base.flag.without_end().to_string()),
+            None => self.originals.as_ref().and_then(|originals| originals.why_not_start(now, base)),
+            Some(members) if !base.ward.may_start(now) => Some(members.why_no_lease(None)),
+            Some(members) => self.others_may_run(now, base, members),
+        };
+        match wait {
+            Some(why) => MayStart::Waits(why),
+            None if base.attempts >= base.resource.attempts => MayStart::TooManyAttempts(base.attempts),
+            None => MayStart::Yes,
+        }
+    }
+
+    /// Notes since when other nodes say that the resource may run there, though the lease is held here: each start waits for the same end.
+    fn mind_others(&mut self, now: Instant, base: &Base, members: Option<&Members>) {
+        let says_so =
+            !base.is_paused() && members.is_some_and(|members| members.holds(now) && members.that_runs().is_some());
+        self.waits_for_others = says_so.then(|| self.waits_for_others.unwrap_or(now));
+    }
+
+    /// A node that says that the resource may run there, as long as it is waited for. The lease is held here, so that node has to stop what it
+    /// has, and its time for that is bounded; one that reports "stopping" for longer has another trouble, and keeps nobody from starting. Only a
+    /// primary that runs the resource is waited for without end: an operator has answered for it.
+    fn others_may_run(&self, now: Instant, base: &Base, members: &Members) -> Option<String> {
+        let (remote, role, state) = members.that_runs()?;
+        // It notices at its next heartbeat, and what runs there without a lease gets a clean `stop`.
+        let patience = base.patience_with_others(base.heartbeat() + base.resource.stop_timeout);
+        let is_patient = self.waits_for_others.is_none_or(|since| now.since(since) < patience);
+        (is_patient || (role, state) == (Role::Primary, State::Run)).then(|| format!("{remote} reports {state}"))
+    }
+
+    /// What the start waited for when that was decided last.
+    pub(crate) fn waits_for(&self) -> Option<&str> {
+        self.wait.as_ref().filter(|_| self.wants_start).map(|wait| wait.why.as_str())
+    }
+}
+
+/// Between starts that have not helped so far: the history shall still show how it began.
+const VAIN_PAUSE: Duration = Duration::from_secs(5);
+
+/// A resource that has ended by itself so often is nothing that mends itself,
+const OFTEN: u32 = 5;
+/// if that was within this time.
+const OFTEN_WITHIN: Duration = Duration::from_secs(10 * 60);
+
+/// A primary whose script cannot be started goes on for so long at least: a machine may be out of processes for a moment, and a file be
+/// missing while it is replaced.
+const MIN_SCRIPT_PATIENCE: Duration = Duration::from_secs(10);
+
+#[cfg(test)]
+mod tests;
+
+#[cfg(test)]
+mod lease_tests;

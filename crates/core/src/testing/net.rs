@@ -1,0 +1,274 @@
+//! Whole daemons on the nodes `a`, `b` and `c`, joined in memory, with real guardians. Nothing takes time unless the test says so.
+
+mod hosts;
+mod wires;
+
+use alloc::collections::BTreeMap;
+
+use super::*;
+use crate::daemon::{Action, Input};
+use crate::lease::Voters;
+use crate::lease::record::Record;
+use crate::succession::{Found, Left};
+use crate::supervisor::Supervisor;
+use hosts::Host;
+use wires::Wire;
+
+/// The primary, the secondary and the watchdog.
+pub(crate) const A: usize = 0;
+pub(crate) const B: usize = 1;
+pub(crate) const C: usize = 2;
+const NODES: [&str; 3] = ["a", "b", "c"];
+
+/// Steps of one wait: beyond that somebody spins.
+const MAX_STEPS: usize = 200_000;
+
+/// A file with these resources, each a name and its settings: heartbeat 1 s, timeout 2 s, lease 3 s, stop budget 1 s.
+pub(crate) fn file(resources: &[&str]) -> String {
+    let section = |resource: &&str| {
+        let (name, inside) = resource.split_once(' ').unwrap_or((resource, ""));
+        format!(
+            "resource {name} {{ {inside}
+                on a {{ remote 10.0.0.2 10.0.0.3 role_on_start primary }}
+                on b {{ remote 10.0.0.1 10.0.0.3 role_on_start secondary }}
+                on c {{ remote 10.0.0.1 10.0.0.2 role_on_start watchdog }} }}\n"
+        )
+    };
+    let sections: String = resources.iter().map(section).collect();
+    format!("heartbeat_interval 1 timeout 2 start_timeout 60 status_timeout 5 hook_timeout 20 exec /r\n{sections}")
+}
+
+fn config_at(at: usize, file: &str) -> Config {
+    let outcome = load(file, &NodeName::new(NODES[at]).unwrap());
+    outcome.config.unwrap_or_else(|| panic!("{:?}", outcome.diagnostics))
+}
+
+#[derive(Default)]
+pub(crate) struct Node {
+    daemon: Option<Daemon>,
+    /// Counts its daemons.
+    life: u64,
+    records: BTreeMap<String, Record>,
+    /// It knows no bundles.
+    pub(crate) is_old: bool,
+    /// Calls from it and to it are not answered.
+    pub(crate) is_cut_off: bool,
+    pub(crate) host: Host,
+    /// What its daemon wanted done, and what its guardians have told the administrator.
+    pub(crate) log: Vec<Action>,
+}
+
+type Later = Box<dyn FnOnce(&mut Net)>;
+
+#[derive(Default)]
+pub(crate) struct Net {
+    pub(crate) now: Instant,
+    pub(crate) nodes: [Node; 3],
+    pub(crate) wires: Vec<Wire>,
+    /// How long an answer is on its way.
+    pub(crate) delay: Duration,
+    agenda: BTreeMap<(Instant, u64), Later>,
+    count: u64,
+}
+
+impl Net {
+    /// The daemons have just begun, each with its own file.
+    pub(crate) fn of<const N: usize>(files: [&str; N]) -> Self {
+        let mut net = Self { now: START, ..Self::default() };
+        files.into_iter().enumerate().for_each(|(at, file)| net.start(at, file));
+        net
+    }
+
+    /// The daemon of `a` alone, with protocol 0.
+    pub(crate) fn among_originals(file: &str) -> Self {
+        let mut net = Self { now: START, ..Self::default() };
+        net.start_with(A, file, PeerProtocol::Legacy);
+        net
+    }
+
+    /// The resources have run on `a` for a while.
+    pub(crate) fn calm(resources: &[&str]) -> Self {
+        let mut net = Self::of([&file(resources); 3].map(String::as_str));
+        net.wait(s(15));
+        assert_eq!(net.nodes[A].host.running.len(), resources.len(), "{:?}", net.told(A));
+        net.forget();
+        net
+    }
+
+    /// A daemon begins, and finds the guardians that wait.
+    pub(crate) fn start(&mut self, at: usize, file: &str) {
+        self.start_with(at, file, PeerProtocol::Lease);
+    }
+
+    fn start_with(&mut self, at: usize, file: &str, peers: PeerProtocol) {
+        let (config, waiting) = (config_at(at, file), self.nodes[at].host.waiting());
+        let gone = waiting.iter().filter(|(name, _)| config.resources.iter().all(|resource| resource.name != **name));
+        let left =
+            gone.map(|(name, waits)| (name.clone(), Left { runs: waits.runs.clone(), is_in_hand: true })).collect();
+        let found = Found { waiting, left, is_whole: true, ..Found::default() };
+        let (daemon, actions) = Daemon::with_found(self.now, config, peers, self.count, found);
+        self.nodes[at].daemon = Some(daemon);
+        self.carry_out(at, actions);
+    }
+
+    /// A daemon is gone, and its guardians are not.
+    pub(crate) fn kill(&mut self, at: usize) {
+        self.nodes[at].daemon = None;
+        self.nodes[at].life += 1;
+        self.reset(at);
+        self.orphan(at);
+    }
+
+    pub(crate) fn is_up(&self, at: usize) -> bool {
+        self.nodes[at].daemon.is_some()
+    }
+
+    pub(crate) fn give(&mut self, at: usize, input: Input) {
+        let actions = self.nodes[at].daemon.as_mut().map(|daemon| daemon.handle(self.now, input));
+        self.carry_out(at, actions.unwrap_or_default());
+    }
+
+    pub(crate) fn reload(&mut self, at: usize, file: &str) {
+        self.give(at, Input::Reload(Box::new(config_at(at, file))));
+    }
+
+    pub(crate) fn control(&mut self, at: usize, request: &Request) {
+        self.ask(at, Caller::ControlSocket(None), request);
+    }
+
+    pub(crate) fn ask(&mut self, at: usize, caller: Caller, request: &Request) {
+        let via = if matches!(caller, Caller::Network { .. }) { Via::Network(None) } else { Via::ControlSocket };
+        let (conn, message) = (ConnId(1 << 32), request.encode(via));
+        self.give(at, Input::Message { conn, caller, message, unix_now_s: 0, random: [0; 16] });
+    }
+
+    pub(crate) fn set_role(&mut self, at: usize, role: Role) {
+        self.control(at, &Request::SetRole { role, resources: Vec::from([RESOURCE.to_string()]), force: false });
+    }
+
+    fn after(&mut self, span: Duration, then: impl FnOnce(&mut Self) + 'static) {
+        self.count += 1;
+        self.agenda.insert((self.now + span, self.count), Box::new(then));
+    }
+
+    /// For the daemon that is there now.
+    fn post(&mut self, at: usize, span: Duration, input: Input) {
+        let life = self.nodes[at].life;
+        self.after(span, move |net| {
+            if net.nodes[at].life == life {
+                net.give(at, input);
+            }
+        });
+    }
+
+    fn carry_out(&mut self, at: usize, actions: Vec<Action>) {
+        for action in actions {
+            self.on_wires(at, &action);
+            self.on_host(at, &action);
+            let answer = self.answer(at, &action);
+            answer.into_iter().for_each(|input| self.post(at, s(0), input));
+            if matches!(action, Action::Exit | Action::Leave) {
+                self.kill(at);
+            }
+            self.nodes[at].log.push(action);
+        }
+    }
+
+    fn answer(&mut self, at: usize, action: &Action) -> Option<Input> {
+        let Node { daemon, records, .. } = &mut self.nodes[at];
+        Some(match action {
+            Action::FindRecord(resource) => {
+                let voters = Voters::of(daemon.as_ref()?.resource(resource)?.settings());
+                let new = Record { holder: String::new(), epoch: 0, hold: s(0), voters, kept: false, kept_for: None };
+                let found = Ok(Some(records.get(resource).cloned().unwrap_or(new)));
+                Input::RecordFound { resource: resource.clone(), found }
+            }
+            Action::Record { id, resource, record } => {
+                records.insert(resource.clone(), record.clone());
+                Input::Recorded { resource: resource.clone(), id: *id, result: Ok(()) }
+            }
+            Action::RecordPause { id, record } => {
+                Input::PauseRecorded { resource: record.resource.clone(), id: *id, result: Ok(()) }
+            }
+            Action::HearOut(id) => Input::HeardOut(*id),
+            _ => return None,
+        })
+    }
+
+    pub(crate) fn wait(&mut self, span: Duration) {
+        self.run(span, |_| false);
+    }
+
+    /// Waits until something is so, which it must be within this time; how long that took.
+    #[track_caller]
+    pub(crate) fn until(&mut self, span: Duration, is_so: impl Fn(&Self) -> bool) -> Duration {
+        let since = self.now;
+        self.run(span, &is_so);
+        assert!(is_so(self), "not within {span:?}: {:?}", [A, B, C].map(|at| self.told(at)));
+        self.now.since(since)
+    }
+
+    fn run(&mut self, span: Duration, is_so: impl Fn(&Self) -> bool) {
+        let end = self.now + span;
+        assert!((0..MAX_STEPS).any(|_| is_so(self) || !self.step(end)), "it spins");
+    }
+
+    /// Does what is due first, messages before timers; false: nothing is until `end`.
+    fn step(&mut self, end: Instant) -> bool {
+        let of_daemon = |node: &Node| node.daemon.as_ref()?.next_deadline();
+        let timers = self.nodes.iter().flat_map(|node| [of_daemon(node), node.host.next_deadline()]).flatten();
+        let due = timers.chain(self.agenda.keys().next().map(|(at, _)| *at)).min().filter(|due| *due <= end);
+        self.now = self.now.max(due.unwrap_or(end));
+        if let Some(first) = self.agenda.first_entry().filter(|first| first.key().0 <= self.now) {
+            first.remove()(self);
+        } else if let Some(at) = self.nodes.iter().position(|node| due.is_some() && of_daemon(node) == due) {
+            self.give(at, Input::Timer);
+        } else {
+            [A, B, C].into_iter().for_each(|at| self.wake_guardians(at));
+        }
+        due.is_some()
+    }
+
+    /// What has happened so far is not looked at any more.
+    pub(crate) fn forget(&mut self) {
+        for node in &mut self.nodes {
+            node.log.clear();
+            node.host.hooks.clear();
+        }
+    }
+
+    pub(crate) fn count(&self, at: usize, is: impl Fn(&Action) -> bool) -> usize {
+        self.nodes[at].log.iter().filter(|action| is(action)).count()
+    }
+
+    pub(crate) fn told(&self, at: usize) -> Vec<&Event> {
+        let log = self.nodes[at].log.iter();
+        log.filter_map(|action| if let Action::Event(_, event) = action { Some(event) } else { None }).collect()
+    }
+
+    /// How often the guardians of a node have called a hook.
+    pub(crate) fn calls(&self, at: usize, hook: Hook) -> usize {
+        self.nodes[at].host.hooks.iter().filter(|called| **called == hook).count()
+    }
+
+    pub(crate) fn runs(&self, at: usize, resource: &str) -> bool {
+        self.nodes[at].host.running.contains(resource)
+    }
+
+    pub(crate) fn resource(&self, at: usize, resource: &str) -> &Supervisor {
+        self.nodes[at].daemon.as_ref().unwrap().resource(resource).unwrap()
+    }
+
+    /// How `a` stands with the lease of a resource.
+    pub(crate) fn lease(&self, resource: &str) -> &crate::tenure::LeaseReport {
+        self.resource(A, resource).lease_report().unwrap()
+    }
+
+    /// Nothing was started or stopped anywhere.
+    #[track_caller]
+    pub(crate) fn assert_undisturbed(&self) {
+        for at in [A, B, C] {
+            assert_eq!(self.calls(at, Hook::Start) + self.calls(at, Hook::Stop), 0, "{:?}", self.told(at));
+        }
+    }
+}

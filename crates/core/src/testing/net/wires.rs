@@ -1,0 +1,108 @@
+//! The connections between the daemons. The handshake is that both have the same key.
+
+use super::*;
+use crate::config::Key;
+use crate::daemon::{LinkCall, LinkId, Loss};
+
+/// The daemon that is called knows it by its place in the list.
+pub(crate) struct Wire {
+    from: usize,
+    to: usize,
+    link: LinkId,
+    key: Option<Key>,
+    is_open: bool,
+    /// Nothing gets through, and nobody is told.
+    is_silent: bool,
+}
+
+impl Net {
+    /// The open connections from one node to another.
+    pub(crate) fn links(&self, from: usize, to: usize) -> Vec<(LinkId, ConnId)> {
+        let all = self.wires.iter().zip(0..).filter(|(wire, _)| wire.is_open && (wire.from, wire.to) == (from, to));
+        all.map(|(wire, conn)| (wire.link, ConnId(conn))).collect()
+    }
+
+    /// The connections of a node die without a word.
+    pub(crate) fn silence(&mut self, at: usize) {
+        self.wires.iter_mut().for_each(|wire| wire.is_silent |= wire.from == at || wire.to == at);
+    }
+
+    pub(crate) fn cut_off(&mut self, at: usize) {
+        self.silence(at);
+        self.nodes[at].is_cut_off = true;
+    }
+
+    /// The connections of a node break, and both ends hear of it.
+    pub(crate) fn reset(&mut self, at: usize) {
+        for (_, conn) in [A, B, C].map(|other| [self.links(at, other), self.links(other, at)].concat()).concat() {
+            self.forth(conn, Input::Gone { conn, why: None });
+            self.hang_up(conn, Loss::Failed("reset".into()));
+        }
+    }
+
+    pub(super) fn on_wires(&mut self, at: usize, action: &Action) -> Option<()> {
+        let conn_of = |id| Some([A, B, C].iter().flat_map(|to| self.links(at, *to)).find(|(link, _)| *link == id)?.1);
+        match action {
+            Action::OpenLink(link, call) => self.call(at, *link, call),
+            Action::SayOnLink(link, message) => {
+                let conn = conn_of(*link)?;
+                self.forth(conn, Input::Said(conn, sent(message)))
+            }
+            Action::CloseLink(link) => {
+                let conn = conn_of(*link)?;
+                self.forth(conn, Input::Gone { conn, why: None });
+                self.wire(conn).map(|wire| wire.is_open = false)
+            }
+            Action::Welcome { conn, key, .. } if self.wire(*conn)?.key != *key => {
+                self.forth(*conn, Input::Gone { conn: *conn, why: Some("another key".into()) });
+                self.hang_up(*conn, Loss::Unwelcome("another key".into()))
+            }
+            Action::Welcome { conn, answer, .. } => self.back(*conn, |link| Input::LinkUp(link, sent(answer))),
+            Action::Tell { conn, message } => self.back(*conn, |link| Input::LinkSaid(link, sent(message))),
+            Action::Reply { conn, message, .. } => self.hang_up(*conn, Loss::Refused(message.str("errmsg")?.into())),
+            Action::Close(conn) => self.hang_up(*conn, Loss::Failed("closed".into())),
+            _ => None,
+        }
+    }
+
+    fn call(&mut self, from: usize, link: LinkId, call: &LinkCall) -> Option<()> {
+        let to = usize::from(call.address.text.bytes().last().unwrap() - b'1');
+        let is_cut_off = self.nodes[from].is_cut_off || self.nodes[to].is_cut_off;
+        if is_cut_off || !self.is_up(to) {
+            let takes = if is_cut_off { call.timeout } else { ms(1) };
+            self.post(from, takes, Input::LinkLost(link, Loss::Failed("nobody is there".into())));
+            return None;
+        }
+        let conn = ConnId(self.wires.len().try_into().unwrap());
+        self.wires.push(Wire { from, to, link, key: call.key.clone(), is_open: true, is_silent: false });
+        let is_plain = self.nodes[from].is_old || self.nodes[to].is_old;
+        let known = call.hello.pairs().filter(|(name, _)| !is_plain || *name != "first_session");
+        let message = known.fold(List::new(), |list, (name, value)| list.with(name, value.clone()));
+        self.forth(conn, Input::Hello { conn, caller: DaemonBench::caller(&format!("10.0.0.{}", from + 1)), message })
+    }
+
+    fn wire(&mut self, conn: ConnId) -> Option<&mut Wire> {
+        self.wires.get_mut(usize::try_from(conn.0).ok()?).filter(|wire| wire.is_open)
+    }
+
+    fn forth(&mut self, conn: ConnId, input: Input) -> Option<()> {
+        let to = self.wire(conn).filter(|wire| !wire.is_silent)?.to;
+        self.post(to, s(0), input);
+        Some(())
+    }
+
+    fn back(&mut self, conn: ConnId, input: impl FnOnce(LinkId) -> Input) -> Option<()> {
+        let &mut Wire { from, link, .. } = self.wire(conn).filter(|wire| !wire.is_silent)?;
+        self.post(from, self.delay, input(link));
+        Some(())
+    }
+
+    fn hang_up(&mut self, conn: ConnId, loss: Loss) -> Option<()> {
+        self.back(conn, |link| Input::LinkLost(link, loss))?;
+        self.wire(conn).map(|wire| wire.is_open = false)
+    }
+}
+
+fn sent(message: &List) -> List {
+    List::decode(&message.encode()).unwrap()
+}

@@ -1,0 +1,181 @@
+//! The links that this daemon has opened to those of other nodes, a task for each. Talks and tells; never looks into a message.
+
+use std::cell::Cell;
+use std::collections::HashMap;
+use std::net::IpAddr;
+use std::rc::Rc;
+use std::time::Duration;
+
+use hastmon_core::config::{Address, Host};
+use hastmon_core::daemon::{Input, LinkCall, LinkId, Loss};
+use hastmon_core::wire::nv::List;
+use tokio::sync::mpsc;
+use tokio::task::{JoinHandle, JoinSet};
+
+use super::News;
+use crate::net::{Dialer, literal};
+use crate::outbox::{Outbox, Refused, outbox};
+use crate::resolver::Resolver;
+use crate::session::SessionError;
+use crate::ways::{Call, CallError, Heard};
+
+/// Messages that may wait for a node to read them: the few that the core leaves unanswered, and the last words of all resources.
+const MAX_UNSENT: usize = 1024;
+/// How long what was said last may take to leave.
+const CLOSE_TIME: Duration = Duration::from_secs(1);
+
+#[derive(Debug)]
+pub(super) struct Links {
+    news: mpsc::Sender<News>,
+    resolver: Resolver,
+    /// New connections leave from this address.
+    pub(super) source: Option<IpAddr>,
+    open: HashMap<LinkId, Open>,
+    /// Those that end as soon as what was said over them has left.
+    closing: JoinSet<()>,
+}
+
+#[derive(Debug)]
+struct Open {
+    task: JoinHandle<()>,
+    outbox: Outbox<List>,
+    /// The other side has welcomed us: something may have been said.
+    is_up: Rc<Cell<bool>>,
+}
+
+impl Links {
+    pub(super) fn new(news: mpsc::Sender<News>, resolver: Resolver) -> Self {
+        Self { news, resolver, source: None, open: HashMap::new(), closing: JoinSet::new() }
+    }
+
+    /// Makes connections for a node that the others expect at these addresses.
+    pub(super) fn dialer(&self, called: &[Address]) -> Dialer {
+        Dialer { source: self.source, own: literal(called), resolver: self.resolver.clone() }
+    }
+
+    /// Opens a link, and keeps it.
+    pub(super) fn open(&mut self, id: LinkId, LinkCall { address, not_there, key, timeout, hello, called }: LinkCall) {
+        let (outbox, unsent) = outbox(MAX_UNSENT);
+        let is_up = Rc::new(Cell::new(false));
+        let (news, up, has_key) = (self.news.clone(), Rc::clone(&is_up), key.is_some());
+        // Boxed: what the handshake needs is not kept for as long as the link.
+        let opened =
+            Box::pin(Box::new(Call { dialer: self.dialer(&called), address, not_there, key, hello, timeout }).open());
+        let task = tokio::task::spawn_local(async move {
+            let tell = async |input| _ = news.send(News::Input(input)).await;
+            let (line, welcome) = match opened.await {
+                Ok(opened) => opened,
+                Err(error) => return tell(Input::LinkLost(id, loss_of(&error, &called, has_key))).await,
+            };
+            up.set(true);
+            tell(Input::LinkUp(id, welcome)).await;
+            let hear = async |heard| {
+                let input = match heard {
+                    Heard::Message(message) => Input::LinkSaid(id, message),
+                    Heard::Way(report) => Input::Way(id, report),
+                };
+                tell(input).await;
+                Ok(())
+            };
+            if let Some(error) = line.converse(unsent, hear).await {
+                tell(Input::LinkLost(id, Loss::Failed(error.to_string()))).await;
+            }
+        });
+        self.open.insert(id, Open { task, outbox, is_up });
+    }
+
+    /// Says something. The link is lost when the other node does not read what it is told.
+    pub(super) fn say(&mut self, id: LinkId, message: List) -> Option<Input> {
+        (self.open.get(&id)?.outbox.put(message) == Err(Refused::Full)).then(|| {
+            self.forget(id);
+            Input::LinkLost(id, Loss::Failed(SessionError::Behind.to_string()))
+        })
+    }
+
+    /// A link is lost.
+    pub(super) fn forget(&mut self, id: LinkId) {
+        self.open.remove(&id).inspect(|open| open.task.abort());
+    }
+
+    /// Closes a link. What was said over it leaves first.
+    pub(super) fn close(&mut self, id: LinkId) {
+        let Some(Open { mut task, is_up, .. }) = self.open.remove(&id) else { return };
+        // Nothing has been said: a host that is cut off must not hold up the end.
+        if !is_up.get() {
+            return task.abort();
+        }
+        while self.closing.try_join_next().is_some() {}
+        self.closing.spawn_local(async move {
+            let _ = tokio::time::timeout(CLOSE_TIME, &mut task).await;
+            task.abort();
+        });
+    }
+
+    /// Closes all, and waits for that.
+    pub(super) async fn end(mut self) {
+        let open: Vec<LinkId> = self.open.keys().copied().collect();
+        open.into_iter().for_each(|id| self.close(id));
+        while self.closing.join_next().await.is_some() {}
+    }
+}
+
+fn loss_of(error: &CallError, called: &[Address], has_key: bool) -> Loss {
+    match error {
+        CallError::Session(SessionError::Refused(list)) => {
+            Loss::Refused(list.str("errmsg").unwrap_or("without a reason").to_string())
+        }
+        CallError::HungUp { from } => Loss::Unwelcome(format!("{error}. {}", why_strange(from, called, has_key))),
+        CallError::Session(_) => Loss::Unwelcome(error.to_string()),
+        CallError::Net(_) | CallError::Another(_) | CallError::Everywhere(_) => Loss::Failed(error.to_string()),
+    }
+}
+
+/// Why another node does not know this one. `called`: where the others expect it, by its own file.
+fn why_strange(from: &IpAddr, called: &[Address], has_key: bool) -> String {
+    let ways: Vec<&Address> = called.iter().flat_map(Address::ways).collect();
+    let is_elsewhere = !ways.is_empty() && ways.iter().all(|way| matches!(way.host, Host::Ip(ip) if ip != *from));
+    let names = ways.iter().map(ToString::to_string).collect::<Vec<_>>().join(" or ");
+    let known = if names.is_empty() {
+        "its log says who may call".to_string()
+    } else {
+        format!("the file here says that it is {names}")
+    };
+    if has_key {
+        return format!(
+            "As a rule the file there does not have this node yet, or has another secret: copy the file there, and type there: hastmonctl reload. Or it \
+             is being restarted, or is of a version that knows nodes by their addresses alone ({known})"
+        );
+    }
+    if is_elsewhere {
+        return format!(
+            "The file here says that this node is {names}, and so do the others, as a rule: if it has moved, correct its address in the file, copy \
+             that to all nodes, and type there: hastmonctl reload. With a `secret` it is heard from any address"
+        );
+    }
+    format!(
+        "As a rule the file there does not have this node yet: copy the file there, and type there: hastmonctl reload. Or it is being restarted, or \
+         knows this node by another address ({known}); with a `secret` it is heard from any"
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_that_others_do_not_have_in_their_file_yet_hears_what_to_do() {
+        let hung_up = CallError::HungUp { from: IpAddr::from([192, 0, 2, 1]) };
+        let Loss::Unwelcome(told) = loss_of(&hung_up, &[], false) else { panic!() };
+        let usual = "As a rule the file there does not have this node yet: copy the file there, and type there: hastmonctl reload.";
+        assert!(
+            told.starts_with("it closes the connection from 192.0.2.1 without an answer. ") && told.contains(usual),
+            "{told}"
+        );
+        let called = ["192.0.2.7", "192.0.2.1"].map(|address| address.parse().unwrap());
+        let of = |called: &[Address]| why_strange(&IpAddr::from([192, 0, 2, 1]), called, false);
+        assert!(of(&called).starts_with(usual), "it calls from one of its addresses");
+        assert!(of(&called[..1]).starts_with("The file here says that this node is 192.0.2.7"));
+        let with_key = why_strange(&IpAddr::from([192, 0, 2, 1]), &called[..1], true);
+        assert!(with_key.contains("another secret") && with_key.contains("it is 192.0.2.7"), "{with_key}");
+    }
+}

@@ -1,0 +1,178 @@
+//! The task of one worker: hears it until it is gone, and finds out how it has ended. Decides nothing.
+
+use std::cell::Cell;
+use std::path::PathBuf;
+use std::rc::Rc;
+use std::time::Duration;
+
+use hastmon_core::daemon::{Input, WorkerId};
+use hastmon_core::event::Event;
+use hastmon_core::guardian::Parting;
+use hastmon_core::hooks::Exit;
+use hastmon_core::supervisor::WorkerExit;
+use rustix::process::{Pid, Signal, kill_process};
+use tokio::sync::mpsc;
+
+use super::line::Line;
+use super::search::holder_of;
+use crate::daemon::News;
+use crate::daemon::forks::Forks;
+use crate::daemon::starts::{START_TIME, Starts, Turn};
+use crate::door;
+use crate::guardian::remove_harmless_note;
+use crate::ipc::FromWorker;
+use crate::os::pidfile::Pidfile;
+use crate::os::sysexits;
+
+/// A process that dies may close its channel a moment before its lock. That is looked at so often,
+const LOOK_EVERY: Duration = Duration::from_millis(2);
+/// and so many times.
+const MOST_LOOKS: u32 = 50;
+
+pub(super) struct Life {
+    id: WorkerId,
+    lock: PathBuf,
+    line: Rc<Line>,
+    news: mpsc::Sender<News>,
+    was_killed: Cell<bool>,
+}
+
+impl Life {
+    pub(super) const fn new(id: WorkerId, lock: PathBuf, line: Rc<Line>, news: mpsc::Sender<News>) -> Self {
+        Self { id, lock, line, news, was_killed: Cell::new(false) }
+    }
+
+    /// Of a new worker, which is started when its turn has come.
+    pub(super) async fn of_new(self, title: String, starts: Rc<Starts>, forks: Rc<Forks>) {
+        // Boxed: the task keeps no memory for it afterwards.
+        let start =
+            Box::pin(async { std::io::Result::Ok((starts.turn(&self.line.hurry).await?, forks.start(&title).await?)) });
+        let (turn, (fork, channel)) = match start.await {
+            Ok(started) => started,
+            Err(error) => return self.end(WorkerExit::NotStarted(error.to_string())).await,
+        };
+        self.line.connect(channel);
+        let parting = self.hear_all(fork.pid, Some(turn)).await;
+        let mut end = Box::pin(fork.end(&self.line.kill));
+        let exit = loop {
+            tokio::select! {
+                exit = &mut end => break exit,
+                () = self.line.hear_out.notified() => self.tell(Input::HeardOut(self.id)).await,
+            }
+        };
+        self.end(how_ended(parting, exit)).await;
+    }
+
+    /// Of a worker of an earlier daemon. Nobody tells its exit code.
+    pub(super) async fn of_adopted(self, pid: Pid) {
+        let parting = self.hear_all(pid, None).await;
+        let holds_lock = || holder_of(&self.lock) == Some(pid);
+        for _ in (0..MOST_LOOKS).take_while(|_| holds_lock()) {
+            tokio::time::sleep(LOOK_EVERY).await;
+        }
+        // It has hung up and lives on: it does not understand this daemon.
+        if holds_lock() {
+            self.kill(pid);
+        }
+        self.end(how_ended(parting, self.was_killed.get().then_some(Exit::Signal(Signal::KILL.as_raw())))).await;
+    }
+
+    pub(super) async fn end(&self, exit: WorkerExit) {
+        if !matches!(exit, WorkerExit::Farewell(_)) {
+            self.remove_left_behind();
+        }
+        self.tell(Input::WorkerExited(self.id, exit)).await;
+    }
+
+    /// Passes on all that it says; gives its last words.
+    async fn hear_all(&self, pid: Pid, turn: Option<Turn>) -> Option<Parting> {
+        self.tell(Input::WorkerStarted(self.id, pid.as_raw_pid().unsigned_abs())).await;
+        let mut parting = None;
+        let first_word = tokio::sync::Notify::new();
+        let hears = async {
+            while let Some(message) = self.hear(pid).await {
+                first_word.notify_one();
+                let Ok(room) = self.news.reserve().await else { break };
+                match message {
+                    FromWorker::Account(account) => room.send(News::Input(Input::Account(self.id, account))),
+                    FromWorker::Event(at, text) => {
+                        // One of another version is in the log alone.
+                        let event =
+                            serde_json::from_str(&text).unwrap_or_else(|_| Box::new(Event::EventsLost { count: 1 }));
+                        room.send(News::Told { resource: self.line.resource.clone(), at, event });
+                    }
+                    FromWorker::Farewell(last) => parting = Some(last),
+                }
+            }
+        };
+        let ends_turn = async {
+            let _ = tokio::time::timeout(START_TIME, first_word.notified()).await;
+            turn.into_iter().for_each(Turn::end);
+        };
+        tokio::select! {
+            () = hears => {}
+            _ = async { tokio::join!(ends_turn, self.line.catch_up()) } => {}
+        }
+        parting
+    }
+
+    /// Its next message; `None` when it is gone, or makes no sense and is ended. Kills it when asked to.
+    async fn hear(&self, pid: Pid) -> Option<FromWorker> {
+        let channel = self.line.channel()?;
+        let heard = loop {
+            tokio::select! {
+                // One that has closed its channel may have ended, and its pid be another's.
+                biased;
+                heard = channel.receive() => break heard,
+                () = self.line.hear_out.notified() => {
+                    if channel.has_unread() {
+                        self.line.hear_out.notify_one();
+                        break channel.receive().await;
+                    }
+                    self.tell(Input::HeardOut(self.id)).await;
+                }
+                () = self.line.kill.notified() => self.kill(pid),
+            }
+        };
+        let heard = heard.inspect_err(|error| {
+            log::error!(target: &self.line.resource, "the worker cannot be understood: {error}");
+            self.kill(pid);
+        });
+        heard.ok()?.map(|(message, _)| message)
+    }
+
+    fn kill(&self, pid: Pid) {
+        self.was_killed.set(true);
+        // Fails only when it has ended already.
+        let _ = kill_process(pid, Signal::KILL);
+    }
+
+    /// The loop that hears the news ends only with the process.
+    async fn tell(&self, input: Input) {
+        if let Ok(room) = self.news.reserve().await {
+            room.send(News::Input(input));
+        }
+    }
+
+    /// Removes the lock that a dead worker could not remove itself. One that another worker holds stays.
+    fn remove_left_behind(&self) {
+        let removed = Pidfile::acquire(&self.lock).and_then(|held| {
+            remove_harmless_note(&self.lock);
+            door::remove(&self.lock);
+            held.remove()
+        });
+        if let Err(error) = removed {
+            log::debug!("what a worker has left stays: {error}");
+        }
+    }
+}
+
+fn how_ended(parting: Option<Parting>, exit: Option<Exit>) -> WorkerExit {
+    match (parting, exit) {
+        // Its last words count when nobody can tell how it ended.
+        (Some(parting), None | Some(Exit::Code(0))) => WorkerExit::Farewell(parting.into()),
+        (_, Some(Exit::Code(code))) => WorkerExit::Code(code),
+        (_, Some(Exit::Signal(signal))) => WorkerExit::Signal(signal),
+        (_, Some(Exit::NotStarted(_)) | None) => WorkerExit::Code(i32::from(sysexits::TEMPFAIL)),
+    }
+}

@@ -1,0 +1,319 @@
+//! The processes of a worker's hooks: started, signalled and reaped. Knows no queue and no limit of time.
+
+use std::cell::{Cell, RefCell};
+use std::collections::HashMap;
+use std::fs::File;
+use std::io;
+use std::os::fd::OwnedFd;
+use std::process::Stdio;
+use std::rc::Rc;
+use std::time::Duration;
+
+use hastmon_core::config::Resource;
+use hastmon_core::guardian::{Guardian, Input};
+use hastmon_core::hooks::{Call, Exit, Hook, Outcome};
+use hastmon_core::types::Role;
+use rustix::process::{Pid, Signal};
+use tokio::process::{Child, Command};
+use tokio::sync::oneshot;
+
+use super::News;
+use super::orphan::{MARK, Notebook};
+use super::remains::Remains;
+use crate::fence;
+use crate::os::realtime::Starter;
+use crate::os::{heap, process, reboot};
+use crate::script::output::Output;
+use crate::script::{how_ended, prepare, why_not_started};
+
+/// Calls whose output is still read when they are over, because something that they have left running holds it open: one for each service
+/// that `start` has left, some for those of before. A script that leaves something behind at every call would take all descriptors.
+const MAX_OUTPUTS: usize = 16;
+/// How often is looked whether the processes of a call that was ended are gone.
+const GROUP_POLL: Duration = Duration::from_millis(50);
+/// How often is looked whether a call has ended untold: a runtime that is out of descriptors falls back on a signal, which a worker may miss
+/// ([`prepare`](super::prepare)).
+const END_POLL: Duration = Duration::from_millis(250);
+
+/// The hooks that run now, one, and others that were left behind.
+#[derive(Debug)]
+pub(super) struct Scripts {
+    news: News,
+    node: String,
+    role: Role,
+    notebook: Option<Rc<Notebook>>,
+    remains: Rc<Remains>,
+    /// Starts the processes when this one is realtime.
+    starter: Option<Rc<Starter>>,
+    running: Running,
+    /// A copy of it goes with each output that is read.
+    outputs: Rc<()>,
+    told_outputs: Cell<bool>,
+}
+
+type Running = Rc<RefCell<HashMap<u64, Group>>>;
+
+/// The process group of a call.
+#[derive(Debug, Default)]
+struct Group {
+    /// `None` until its process is started.
+    id: Option<Pid>,
+    /// The last signal that was sent to it, or will be as soon as it is there.
+    told: Option<Signal>,
+    /// It has ended, so its number may be another's; what its answer is worth is being looked at.
+    has_ended: bool,
+    /// The mark of a `start`, until that is cut short.
+    start: Option<String>,
+    /// It was not permitted to end it.
+    is_denied: bool,
+}
+
+impl Group {
+    /// Sends the last signal that was meant for it.
+    fn signal(&mut self) {
+        if let (Some(id), Some(signal)) = (self.id, self.told) {
+            self.is_denied |= !process::signal_group(id, signal);
+        }
+    }
+}
+
+/// How often is looked whether the processes that are being started are there.
+const START_POLL: Duration = Duration::from_millis(5);
+
+/// A process that is started, or will be by another thread.
+enum Begun {
+    Now(io::Result<Child>),
+    Soon(Rc<Starter>, Box<Command>),
+}
+
+impl Begun {
+    async fn child(self) -> io::Result<Child> {
+        match self {
+            Self::Now(child) => child,
+            Self::Soon(starter, command) => starter.start(*command).await,
+        }
+    }
+}
+
+impl Scripts {
+    pub(super) fn new(
+        news: News,
+        node: String,
+        role: Role,
+        notebook: Option<Rc<Notebook>>,
+        remains: Rc<Remains>,
+        starter: Option<Starter>,
+    ) -> Self {
+        Self {
+            news,
+            node,
+            role,
+            notebook,
+            remains,
+            starter: starter.map(Rc::new),
+            running: Rc::default(),
+            outputs: Rc::default(),
+            told_outputs: Cell::default(),
+        }
+    }
+
+    /// Starts the script; its end becomes news.
+    #[inline(never)]
+    pub(super) fn run(&self, guardian: &Guardian, call: &Call) {
+        let (id, resource) = (call.id, guardian.resource());
+        let mark = self.notebook.as_ref().map(|notebook| notebook.begin(id, call.hook));
+        let start = mark.clone().filter(|_| call.hook == Hook::Start);
+        self.running.borrow_mut().insert(id, Group { start: start.clone(), ..Group::default() });
+        let permitted = if call.hook == Hook::Start { self.remains.permit_start() } else { Ok(()) };
+        let (begun, output) = match permitted.and_then(|()| self.command(guardian, call, mark.as_deref())) {
+            Ok((command, reader)) => {
+                let output = reader.map(|reader| {
+                    let output = Rc::new(Output::new(reader, &resource.name, call.hook).of(&resource.exec));
+                    let (logged, open) = (Rc::clone(&output), Rc::clone(&self.outputs));
+                    let task = tokio::task::spawn_local(async move {
+                        logged.log().await;
+                        drop(open);
+                    });
+                    (output, task)
+                });
+                (self.begin(command), output)
+            }
+            Err(error) => (Begun::Now(Err(error)), None),
+        };
+        if let Begun::Now(Ok(child)) = &begun {
+            note_start(&self.running, id, child);
+        }
+        let (exec, name, hook) = (resource.exec.clone(), resource.name.clone(), call.hook);
+        let (news, running, notebook) = (self.news.clone(), Rc::clone(&self.running), self.notebook.clone());
+        let remains = Rc::clone(&self.remains);
+        tokio::task::spawn_local(async move {
+            let started = begun.child().await;
+            if let Ok(child) = &started {
+                note_start(&running, id, child);
+            }
+            let started = started.map_err(|error| why_not_started(&exec.to_string(), &error));
+            let exit = match started {
+                Ok(mut child) => end_of(&mut child).await,
+                Err(why) => Exit::NotStarted(why),
+            };
+            rest_is_gone(&running, id).await;
+            running.borrow_mut().get_mut(&id).into_iter().for_each(|group| group.has_ended = true);
+            let told = || running.borrow().get(&id).and_then(|group| group.told);
+            if told().is_none() && !matches!(exit, Exit::NotStarted(_)) {
+                start.into_iter().for_each(|mark| remains.note_started(mark));
+            }
+            let exit = remains.check(hook, exit, told).await;
+            let is_denied = running.borrow_mut().remove(&id).is_some_and(|group| group.is_denied);
+            notebook.inspect(|notebook| notebook.end(id));
+            // The loop that hears the news ends only with the process.
+            let output = output.map(|(output, task)| {
+                let tail = output.tail();
+                if output.is_over() {
+                    task.abort();
+                }
+                tail
+            });
+            let mut output = output.unwrap_or_default();
+            if let Some(why) = denied(hook, &exit, &output, is_denied) {
+                log::warn!(target: &name, "{hook}: {why}");
+                output.push(format!("(hastmon: {why})"));
+            }
+            let _ = news.send(Input::HookExited { id, exit, output }.into()).await;
+        });
+    }
+
+    /// Sends a signal to the process group of a call. One that has ended is left alone: its number may be another's by now.
+    pub(super) fn signal(&self, id: u64, signal: Signal) {
+        if let Some(group) = self.running.borrow_mut().get_mut(&id) {
+            group.told = Some(signal);
+            // Not only when it has ended: one that hangs in the kernel may never do so.
+            if let Some(mark) = group.start.take() {
+                self.remains.note(&mark);
+            }
+            if !group.has_ended {
+                group.signal();
+            }
+        }
+    }
+
+    /// Waits until no process is being started: what is to be ended shall be, before this process ends.
+    pub(super) async fn all_started(&self) {
+        while self.running.borrow().values().any(|group| group.id.is_none()) {
+            tokio::time::sleep(START_POLL).await;
+        }
+    }
+
+    /// Starts a process: at once, or when this one is realtime by the thread that is not.
+    fn begin(&self, mut command: Command) -> Begun {
+        heap::as_usual(command.as_std_mut());
+        match &self.starter {
+            None => Begun::Now(command.spawn()),
+            Some(starter) => Begun::Soon(Rc::clone(starter), Box::new(command)),
+        }
+    }
+
+    /// What the call prints goes to a pipe; to nowhere when too much is read already.
+    fn output(&self, resource: &Resource) -> io::Result<(Option<OwnedFd>, OwnedFd)> {
+        let open = Rc::strong_count(&self.outputs) - 1;
+        if open < MAX_OUTPUTS {
+            self.told_outputs.set(false);
+            let (reader, writer) = io::pipe()?;
+            rustix::io::ioctl_fionbio(&reader, true)?;
+            return Ok((Some(reader.into()), writer.into()));
+        }
+        if !self.told_outputs.replace(true) {
+            log::warn!(
+                target: &resource.name,
+                "{open} calls of the script have left processes behind that hold its output open: what it prints is not logged \
+                 until they close it (begin what stays with >/dev/null 2>&1)"
+            );
+        }
+        Ok((None, File::options().write(true).open("/dev/null")?.into()))
+    }
+
+    /// Has the fence script turn this node off; its end becomes news.
+    #[inline(never)]
+    pub(super) fn fence(&self, resource: &Resource) {
+        let Some(path) = resource.fence.clone() else { return };
+        let begun = self.begin(fence::command(&path, resource, &self.node, resource.own_name(&self.node)));
+        let (resource, news) = (resource.clone(), self.news.clone());
+        tokio::task::spawn_local(async move {
+            let (exit, output) = fence::end(&path, &resource, begun.child().await, oneshot::channel().1).await;
+            let _ = news.send(Input::FenceExited(exit, output).into()).await;
+        });
+    }
+
+    fn command(&self, guardian: &Guardian, call: &Call, mark: Option<&str>) -> io::Result<(Command, Option<OwnedFd>)> {
+        let (resource, limit) = (guardian.resource(), guardian.limit_of(call.hook));
+        let (output, writer) = self.output(resource)?;
+        let mut command =
+            prepare((&resource.exec, &resource.name), &self.node, self.role, (call.hook.name(), limit), &call.reason)?;
+        command
+            .args(call.hook.arguments(&resource.name))
+            .envs(guardian.permit().and_then(|permit| permit.epoch).map(|epoch| ("HASTMON_EPOCH", epoch.to_string())))
+            .env(MARK, mark.unwrap_or_default())
+            // A worker's own is nothing to read, either, and need not be opened for each call.
+            .stdin(Stdio::inherit())
+            .stdout(writer.try_clone()?)
+            .stderr(writer);
+        Ok((command, output))
+    }
+}
+
+/// A call has its process. What it was told meanwhile it hears now.
+fn note_start(running: &Running, id: u64, child: &Child) {
+    let pid = child.id().and_then(|pid| Pid::from_raw(pid.cast_signed()));
+    if let Some(group) = running.borrow_mut().get_mut(&id).filter(|group| group.id.is_none()) {
+        group.id = pid;
+        group.signal();
+    }
+}
+
+async fn end_of(child: &mut Child) -> Exit {
+    loop {
+        if let Ok(ended) = tokio::time::timeout(END_POLL, child.wait()).await {
+            return how_ended(ended);
+        }
+    }
+}
+
+/// A call that was told to end is over when its whole group is: what its first process has left would go on beside the next call. It has
+/// the same time as that process had, until KILL is sent, which leaves nothing that could act.
+async fn rest_is_gone(running: &Running, id: u64) {
+    loop {
+        let told = running.borrow().get(&id).and_then(|group| group.id.zip(group.told));
+        match told {
+            Some((group, signal)) if signal != Signal::KILL && process::group_lives(group) => {}
+            Some(_) | None => return,
+        }
+        tokio::time::sleep(GROUP_POLL).await;
+    }
+}
+
+/// What a call was not permitted to do, or hastmon with it, when a capability is missing: no script says which.
+fn denied(hook: Hook, exit: &Exit, output: &[String], is_denied: bool) -> Option<String> {
+    if is_denied {
+        return Some(format!("it was cut short, but not all that it has started: {}", process::NOT_PERMITTED_TO_KILL));
+    }
+    let is_refused = |line: &String| line.contains("ot permitted") || line.contains("ermission denied");
+    if Outcome::Ended(exit.clone()).is_expected(hook) || !output.iter().any(is_refused) {
+        return None;
+    }
+    let lacks = process::lacks();
+    (!lacks.is_empty())
+        .then(|| format!("the script was refused something; hastmon, and so its scripts, lack {}", lacks.join(", ")))
+}
+
+/// Reboots this host. Off the loop where a thread can be had: the kernel may wait for devices, and `stop` is tried on meanwhile.
+#[inline(never)]
+pub(super) fn reboot(resource: &str) {
+    let resource = resource.to_string();
+    let act = move || {
+        if let Err(error) = reboot::now() {
+            log::error!(target: &resource, "cannot reboot this host: {error}");
+        }
+    };
+    if std::thread::Builder::new().name("reboot".to_string()).spawn(act.clone()).is_err() {
+        act();
+    }
+}

@@ -1,0 +1,224 @@
+//! A worker's end of the channel to its main daemon. What the daemon has no room for waits here, so that one that does not listen holds up nothing.
+
+use std::collections::VecDeque;
+use std::io;
+use std::os::fd::OwnedFd;
+use std::time::Duration;
+
+use hastmon_core::event::Event;
+use hastmon_core::guardian::{Deed, Waiting};
+use hastmon_core::time::Instant;
+
+use crate::ipc::{Channel, FromWorker, Greeting, ToWorker, VERSION};
+
+/// Events that may wait for the daemon to hear them: a few failovers. Beyond that they are in the log alone, and counted.
+const MAX_UNSENT: usize = 64;
+/// Messages that are read ahead: more than a channel holds.
+const MAX_READ_AHEAD: usize = 1024;
+/// When the system lacks memory or descriptors, sending is tried again after this time.
+const RETRY: Duration = Duration::from_millis(10);
+
+/// A message of the daemon with its descriptors; `None`: the daemon is gone.
+pub(super) type Heard = Option<(ToWorker, Vec<OwnedFd>)>;
+
+/// The main daemon, as seen from here.
+pub(super) struct Daemon {
+    /// To the daemon; when that is gone, to the last caller.
+    channel: Option<Channel>,
+    is_gone: bool,
+    /// Read, and not yet acted on.
+    heard: VecDeque<Heard>,
+    /// What it has had no room for yet. A daemon that does not listen asks for no accounts, and events are kept only while there are few.
+    unsent: VecDeque<FromWorker>,
+    /// Events that it had no room for and does not know of.
+    lost: u64,
+}
+
+impl Daemon {
+    pub(super) const fn new(channel: Channel) -> Self {
+        Self { channel: Some(channel), is_gone: false, heard: VecDeque::new(), unsent: VecDeque::new(), lost: 0 }
+    }
+
+    pub(super) const fn is_gone(&self) -> bool {
+        self.is_gone
+    }
+
+    /// Answers a caller, which may be the next daemon. It takes the place of the caller before: a node has one daemon at a time.
+    #[inline(never)]
+    pub(super) fn greet(&mut self, caller: Channel, waiting: Option<Waiting>) {
+        // One that has gone may have left a word.
+        let _ = caller.try_send(&Greeting { version: VERSION, waiting: waiting.map(Box::new) });
+        self.channel = Some(caller);
+    }
+
+    /// Tells of an event, if there is room.
+    pub(super) fn tell_event(&mut self, at: Instant, event: &Event) {
+        if self.unsent.len() >= MAX_UNSENT {
+            self.lost += 1;
+            return;
+        }
+        let lost = (self.lost > 0).then(|| Event::EventsLost { count: std::mem::take(&mut self.lost) });
+        for text in lost.iter().chain([event]).flat_map(serde_json::to_string) {
+            self.tell(FromWorker::Event(at, text));
+        }
+    }
+
+    pub(super) fn tell(&mut self, message: FromWorker) {
+        if !self.is_gone {
+            self.unsent.push_back(message);
+        }
+    }
+
+    /// Sends what is unsent, as far as there is room.
+    pub(super) fn say(&mut self) {
+        while let (Some(channel), Some(first)) = (&self.channel, self.unsent.front_mut()) {
+            match channel.try_send(first).map_err(|error| error.kind()) {
+                // That the daemon is gone is noticed in one place only, where it is listened to.
+                Ok(()) | Err(io::ErrorKind::BrokenPipe | io::ErrorKind::ConnectionReset) => {}
+                Err(io::ErrorKind::InvalidInput) if shorten(first) => continue,
+                Err(io::ErrorKind::InvalidInput) => log::error!("a message is too large for the daemon"),
+                Err(_) => return,
+            }
+            self.unsent.pop_front();
+        }
+    }
+
+    /// The same, as soon as there is room.
+    pub(super) async fn say_all(&mut self) {
+        self.say();
+        while let Some(channel) = self.channel.as_ref().filter(|_| !self.unsent.is_empty()) {
+            room(channel).await;
+            self.say();
+        }
+    }
+
+    /// Waits until there may be something for [`next`](Self::next). Sends what is unsent meanwhile.
+    pub(super) async fn talk(&mut self) {
+        while self.heard.is_empty() {
+            let Some(channel) = &self.channel else { return std::future::pending().await };
+            tokio::select! {
+                heard = channel.receive() => self.keep(heard),
+                () = room(channel), if !self.unsent.is_empty() => self.say(),
+            }
+        }
+    }
+
+    /// Reads all that waits, whether the runtime knows of it or not.
+    #[inline(never)]
+    pub(super) fn read_ahead(&mut self) {
+        while let Some(channel) = self.channel.as_ref().filter(|_| self.heard.len() < MAX_READ_AHEAD) {
+            match channel.try_receive() {
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => return,
+                heard => self.keep(heard),
+            }
+        }
+    }
+
+    /// The next of what has been read. A caller counts only when it adopts or dismisses.
+    pub(super) fn next(&mut self) -> Option<Heard> {
+        loop {
+            let heard = self.heard.pop_front()?;
+            match heard {
+                Some((ToWorker::Adopt { .. }, _)) => self.is_gone = false,
+                Some((ToWorker::Dismiss, _)) => {}
+                _ if self.is_gone => continue,
+                Some(_) => {}
+                None => (self.is_gone, self.unsent) = (true, VecDeque::new()),
+            }
+            return Some(heard);
+        }
+    }
+
+    /// The last deadline that waits. After this process has stood still, those before it have passed.
+    pub(super) fn deadline_ahead(&self) -> Option<Instant> {
+        let deadline =
+            |heard: &Heard| if let Some((ToWorker::Deadline(until), _)) = heard { Some(*until) } else { None };
+        self.heard.iter().rev().find_map(deadline)
+    }
+
+    fn keep(&mut self, heard: io::Result<Heard>) {
+        let heard = heard.unwrap_or_else(|error| {
+            log::error!("the daemon cannot be understood: {error}");
+            None
+        });
+        if heard.is_none() {
+            self.channel = None;
+        }
+        self.heard.push_back(heard);
+    }
+}
+
+async fn room(channel: &Channel) {
+    tokio::time::sleep(RETRY).await;
+    let _ = channel.room().await;
+}
+
+/// Takes a line of output from an account that is too large for a packet: the log has it. Says whether there was one.
+fn shorten(message: &mut FromWorker) -> bool {
+    let FromWorker::Account(account) = message else { return false };
+    let mut outputs = account
+        .deeds
+        .iter_mut()
+        .filter_map(|deed| if let Deed::Finished(_, output) = deed { Some(output) } else { None });
+    outputs.find(|output| !output.is_empty()).map(|output| output.remove(0)).is_some()
+}
+
+#[cfg(test)]
+mod tests {
+    use hastmon_core::guardian::{Account, Parting};
+    use hastmon_core::hooks::{Exit, Finished, Hook, Outcome};
+
+    use super::*;
+    use crate::ipc::pair;
+
+    fn connected() -> (Daemon, Channel) {
+        let (theirs, ours) = pair().unwrap();
+        (Daemon::new(Channel::new(ours).unwrap()), theirs)
+    }
+
+    async fn next(theirs: &Channel) -> FromWorker {
+        theirs.receive().await.unwrap().unwrap().0
+    }
+
+    #[tokio::test]
+    async fn the_end_of_the_daemon_is_noticed_though_a_message_for_it_waits() {
+        let (mut daemon, _) = connected();
+        daemon.tell(FromWorker::Farewell(Parting::Done));
+        tokio::time::timeout(Duration::from_secs(60), daemon.talk()).await.expect("it is noticed");
+        assert!(matches!(daemon.next(), Some(None)) && daemon.is_gone());
+    }
+
+    #[tokio::test]
+    async fn an_account_that_is_too_large_loses_output_and_no_deed() {
+        let (mut daemon, theirs) = connected();
+        let finished = Finished { hook: Hook::Stop, outcome: Outcome::Ended(Exit::Code(0)), took: RETRY };
+        let deeds = vec![Deed::Finished(finished, vec!["\0".repeat(512); 30]), Deed::Closed];
+        daemon.tell(FromWorker::Account(Account { deeds, ..Account::default() }));
+        daemon.say();
+        assert!(theirs.has_unread());
+        assert!(matches!(next(&theirs).await, FromWorker::Account(account) if account.deeds.len() == 2));
+    }
+
+    #[tokio::test]
+    async fn a_daemon_that_does_not_listen_costs_events_which_are_counted_and_nothing_else() {
+        const COUNT: u64 = 100_000;
+        let (mut daemon, theirs) = connected();
+        for _ in 0..COUNT {
+            daemon.tell_event(Instant::default(), &Event::MayStillRun);
+            daemon.say();
+        }
+        assert!(daemon.unsent.len() <= MAX_UNSENT && daemon.lost > 0);
+        daemon.tell(FromWorker::Farewell(Parting::Done));
+        let mut heard = 0;
+        let hears = async {
+            while let FromWorker::Event(..) = next(&theirs).await {
+                heard += 1;
+            }
+        };
+        tokio::join!(daemon.say_all(), hears);
+        daemon.tell_event(Instant::default(), &Event::MayStillRun);
+        daemon.say();
+        let FromWorker::Event(_, lost) = next(&theirs).await else { panic!() };
+        assert_eq!(serde_json::from_str::<Event>(&lost).unwrap(), Event::EventsLost { count: COUNT - heard });
+    }
+}

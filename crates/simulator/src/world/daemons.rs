@@ -1,0 +1,87 @@
+//! The start and the end of the process of a daemon: what it finds of the one before, and what it leaves.
+
+use std::time::Duration;
+
+use hastmon_core::guardian::{Input, Waiting};
+use hastmon_core::succession::{Found, Left};
+use hastmon_core::wire::request::Request;
+
+use super::{Process, World};
+use crate::daemon_process::DaemonProcess;
+use crate::kernel::faults::Fault;
+use crate::kernel::host::RESOURCE;
+use crate::kernel::ids::{HostId, Pid};
+use crate::kernel::{Happening, What};
+
+impl World {
+    pub(super) fn start_daemon(&mut self, host: HostId) {
+        if self.kernel.host(host).paused {
+            return self.kernel.host_mut(host).deferred.push(What::Fault(Fault::StartDaemon(host)));
+        }
+        self.search(host);
+        let Some(found) = self.kernel.host_mut(host).found.take() else { return };
+        let (pid, found) = (Pid(self.kernel.new_id()), Found { pauses: self.kernel.pauses_found(host), ..found });
+        let daemon = DaemonProcess::start(&mut self.kernel, pid, host, found);
+        self.processes.insert(pid, Process::Daemon(Box::new(daemon)));
+        self.happen_to(pid, Happening::Begins);
+    }
+
+    /// The first step of a daemon, where one can start.
+    pub(super) fn search(&mut self, host: HostId) {
+        let there = self.kernel.host(host);
+        if !there.up || there.paused || there.daemon.is_some() || there.found.is_some() {
+            return;
+        }
+        let waiting = there.lock.and_then(|holder| self.ask_worker(holder));
+        let there = self.kernel.host_mut(host);
+        let left = there
+            .noted
+            .clone()
+            .filter(|_| waiting.is_none())
+            .map(|runs| Left { runs, is_in_hand: there.lock.is_some() });
+        there.is_note_read = left.as_ref().is_some_and(|left| left.is_in_hand);
+        there.found = Some(Found {
+            waiting: waiting.into_iter().map(|waiting| (RESOURCE.to_string(), waiting)).collect(),
+            left: left.into_iter().map(|left| (RESOURCE.to_string(), left)).collect(),
+            roles: std::mem::take(&mut there.roles),
+            ..Found::default()
+        });
+    }
+
+    /// One that does not answer in time is dismissed.
+    fn ask_worker(&mut self, pid: Pid) -> Option<Waiting> {
+        if self.frozen.contains_key(&pid) {
+            self.kernel.tell_worker(pid, Input::Dismissed);
+            return None;
+        }
+        self.happen_to(pid, Happening::ToWorker);
+        let Process::Worker(worker) = self.processes.get(&pid)? else { return None };
+        worker.core.waiting()
+    }
+
+    pub(super) fn kill_daemon(&mut self, host: HostId) {
+        self.kernel.host_mut(host).found = None;
+        self.daemon_of(host).into_iter().for_each(|pid| self.kill(pid));
+    }
+
+    pub(super) fn ask_to_leave(&mut self, host: HostId, away: Duration) {
+        self.kernel.host_mut(host).back_after = self.daemon_of(host).map(|_| away);
+        self.tell_daemon(host, Happening::Control(Request::Leave));
+    }
+
+    pub(super) fn may_crash(&self, host: HostId) -> bool {
+        self.kernel.host(host).crash.is_some() && !(self.strict && self.is_beyond_the_rule(&Fault::KillDaemon(host)))
+    }
+
+    pub(super) fn end_daemon(&mut self, daemon: &DaemonProcess) {
+        self.kernel.tell(daemon.host, "daemon", || "is gone".to_string());
+        daemon.leave_connections(&mut self.kernel);
+        self.kernel.close_all_of(daemon.pid);
+        self.kernel.host_mut(daemon.host).daemon = None;
+        self.kernel.cut_off_writes(daemon.host, Some(daemon.pid));
+        daemon.workers.values().for_each(|worker| self.kernel.tell_worker(*worker, Input::DaemonGone));
+        if let Some(away) = self.kernel.host_mut(daemon.host).back_after.take() {
+            self.at(self.now() + away, Fault::StartDaemon(daemon.host));
+        }
+    }
+}
