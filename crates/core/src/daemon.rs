@@ -357,7 +357,7 @@ impl Daemon {
                 if is_same {
                     supervisor.on_same_answer(cx, id, began);
                 } else {
-                    supervisor.wake(cx, None);
+                    supervisor.wake_soon(cx);
                 }
                 !is_same
             });

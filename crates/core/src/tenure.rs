@@ -465,12 +465,9 @@ impl Tenure {
             self.tick(now);
         }
         // A machine that is late has the more reason to be calm.
-        if self
-            .base
-            .out
-            .iter()
-            .any(|action| matches!(action, Action::Event(event) if !matches!(event, Event::WokeLate { .. })))
-        {
+        let is_news =
+            |action: &Action| matches!(action, Action::Event(event) if !matches!(event, Event::WokeLate { .. }));
+        if !self.base.spacing.is_one_of_many() && self.base.out.iter().any(is_news) {
             self.calm_since = now;
         }
         // The guardian first: a question may free votes sooner than its permit has said so far.

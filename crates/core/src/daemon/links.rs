@@ -50,7 +50,8 @@ impl Links {
         let number = self.last_number;
         let takes_it = |link: &Link| match link.state {
             State::Wanted | State::Opening(_) => link.is_like(&new),
-            State::Shared => may_be_up && link.is_like(&new),
+            // One that all have left for its silence is closed.
+            State::Shared => may_be_up && (link.silence.is_none() || !link.sessions.is_empty()) && link.is_like(&new),
             State::Plain => false,
         };
         let id = self.all.iter().rfind(|(_, link)| takes_it(link)).map_or(LinkId(number), |(id, _)| *id);

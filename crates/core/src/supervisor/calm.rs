@@ -70,6 +70,8 @@ struct Check {
     due: Instant,
     /// Heartbeats since, but for those in which it has waited for the machine.
     late: u32,
+    /// The calm ends with it, or at the next heartbeat.
+    is_last: bool,
 }
 
 impl Supervisor {
@@ -143,13 +145,23 @@ impl Supervisor {
         self.tell(cx.now, Input::Timer);
     }
 
+    /// Another node has news. Among many resources a call of `status` is let end first, or the guardians would have to repeat them all.
+    pub(crate) fn wake_soon(&mut self, cx: &mut Context<'_>) {
+        match self.latest.calm.as_mut().and_then(|calm| calm.check.as_mut()) {
+            Some(check) if cx.common.has_many() => check.is_last = true,
+            _ => self.wake(cx, None),
+        }
+    }
+
     /// The heartbeat that was planned for `due`. Says whether more has changed than that what is expected may come later.
     pub(crate) fn repeat(&mut self, cx: &mut Context<'_>, id: WorkerId, due: Instant) -> bool {
         let Some(calm) = self.latest.calm.as_deref_mut().filter(|calm| calm.routine.due == due) else { return false };
         let (now, heartbeat) = (cx.now, self.settings.heartbeat_interval);
         let has_own_vote = |held: &crate::routine::Held| self.peers.vote_again(now, &self.settings, &held.ask);
         let is_over = self.lease_until.is_some_and(|until| now >= until);
-        if is_over || calm.is_stuck(cx, heartbeat) || !calm.routine.lease.as_ref().is_none_or(has_own_vote) {
+        let has_news = calm.check.as_ref().is_some_and(|check| check.is_last);
+        if is_over || has_news || calm.is_stuck(cx, heartbeat) || !calm.routine.lease.as_ref().is_none_or(has_own_vote)
+        {
             self.wake(cx, None);
             return true;
         }
@@ -161,7 +173,7 @@ impl Supervisor {
         let beat = calm.beat.wrapping_add(calm.shift);
         if calm.routine.status.is_some() && calm.check.is_none() && beat.is_multiple_of(calm.routine.status_beats) {
             let number = cx.common.routines.checks.add(id);
-            calm.check = Some(Check { number, due: now, late: 0 });
+            calm.check = Some(Check { number, due: now, late: 0, is_last: false });
             cx.out.push(Action::Check(number, Arc::clone(&calm.probe)));
         }
         if beat.is_multiple_of(LATENESS_BEATS) {
@@ -208,7 +220,10 @@ impl Supervisor {
         } else if self.role == Role::Primary
             || self.lease_report().is_some_and(|lease| lease.not_ready.is_some() == why_not_ready(&output).is_some())
         {
-            return false;
+            if check.is_last {
+                self.wake(cx, None);
+            }
+            return check.is_last;
         }
         self.wake(cx, Some(exit));
         true

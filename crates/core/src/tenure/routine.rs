@@ -9,6 +9,9 @@ use crate::types::State;
 /// Nothing must have been worth a word for so many heartbeats.
 const CALM_BEATS: u32 = 3;
 
+/// One of many resources is calm sooner, and news of other nodes do not count: those come for all at once, and their guardians shall sleep on.
+const MANY_CALM_BEATS: u32 = 1;
+
 /// With a shorter heartbeat there is no routine: what a busy machine is late by would end it all the time.
 const LEAST_HEARTBEAT: Duration = Duration::from_millis(100);
 
@@ -22,7 +25,8 @@ impl Tenure {
         let is_busy =
             base.ending.is_some() || base.is_paused() || base.must_stop || base.hands_over || !base.ward.is_clear();
         let is_hasty = heartbeat < LEAST_HEARTBEAT || base.status_took > heartbeat;
-        if is_busy || base.awaits_watch || is_hasty || now.since(self.calm_since) < heartbeat * CALM_BEATS {
+        let calm_beats = if base.spacing.is_one_of_many() { MANY_CALM_BEATS } else { CALM_BEATS };
+        if is_busy || base.awaits_watch || is_hasty || now.since(self.calm_since) < heartbeat * calm_beats {
             return None;
         }
         let members = self.members.as_deref()?;
@@ -64,7 +68,11 @@ impl Tenure {
             Duty::Watchdog { .. } | Duty::Polls(_) | Duty::Init => {}
         }
         self.members.iter_mut().for_each(|members| members.wake(now));
-        (self.calm_since, self.base.report_due) = (now, now);
+        if !self.base.spacing.is_one_of_many() || said.is_some() || is_called {
+            self.calm_since = now;
+        }
+        self.base.report_due = now;
+        self.base.ward.spare(now);
         self.base.last_status = said.map(Outcome::Ended).or(self.base.last_status.take());
         self.base.ward.hold(is_called.then(|| now + self.base.heartbeat() / HOLD_PARTS));
     }

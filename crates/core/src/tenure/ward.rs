@@ -28,6 +28,8 @@ pub(crate) struct Ward {
     is: Is,
     /// When it has spoken last. `None`: it has not begun.
     spoke: Option<Instant>,
+    /// Its silence before then is no reason to ask.
+    spared_until: Instant,
 }
 
 #[derive(Debug)]
@@ -118,6 +120,11 @@ impl Ward {
         }
     }
 
+    /// It had nothing to say until now.
+    pub(super) const fn spare(&mut self, now: Instant) {
+        self.spared_until = now;
+    }
+
     pub(super) const fn hold(&mut self, until: Option<Instant>) {
         self.held_until = until;
     }
@@ -137,7 +144,7 @@ impl Ward {
     fn asks_at(&self, heartbeat: Duration) -> Option<Instant> {
         let spoke = self.spoke.filter(|_| self.unanswered.is_empty())?;
         let near_end = self.permit.into_iter().flat_map(|permit| [permit.until - heartbeat / 2, permit.until]);
-        near_end.filter(|at| *at > spoke).chain([spoke + heartbeat * 2]).min()
+        near_end.filter(|at| *at > spoke).chain([spoke.max(self.spared_until) + heartbeat * 2]).min()
     }
 
     pub(super) fn next_deadline(&self, heartbeat: Duration) -> Option<Instant> {

@@ -17,8 +17,8 @@ use super::forks::Forks;
 use super::notify::Notifier;
 use super::sockets::{SocketError, Sockets, listen_addresses};
 use super::{
-    Callers, Checks, Events, Feeder, Fences, Files, Links, MAX_NEWS, Originals, Shell, Signals, Votes, Workers, events,
-    looks,
+    Callers, Checks, Events, Feeder, Fences, Files, Inbox, Links, MAX_NEWS, Originals, Shell, Signals, Votes, Workers,
+    events, looks,
 };
 use crate::cli::DaemonArgs;
 use crate::config_file::{LoadError, Source};
@@ -155,7 +155,7 @@ fn start(args: &DaemonArgs, readiness: Option<Readiness>) -> Result<(), StartErr
             None => log::to_place_of_loop(true)?,
         }
         manager.ready();
-        let (news, inbox) = mpsc::channel(MAX_NEWS);
+        let ((news, others), (urgent, first)) = (mpsc::channel(MAX_NEWS), mpsc::channel(MAX_NEWS));
         let history = events::start_history(news.clone(), &store, config.history_bytes)?;
         // After the threads that need not be in time, before the one that writes the votes.
         log::keep_thread();
@@ -166,14 +166,14 @@ fn start(args: &DaemonArgs, readiness: Option<Readiness>) -> Result<(), StartErr
         let manner = manner(args, limit.inherited);
         let checks = Checks::new(news.clone(), manner, Rc::clone(&starter));
         let forks = Forks::new(Rc::clone(&starter), again, manager.restarts(), config.realtime);
-        let votes = Votes::new(news.clone(), store)?;
+        let votes = Votes::new(urgent.clone(), store)?;
         let resolver = Resolver::knowing(&found.names);
         let parts_changed = Rc::new(Notify::new());
         tokio::task::spawn_local(looks::watch(news.clone(), Rc::clone(&starter), Rc::clone(&parts_changed)));
         tokio::task::spawn_local(looks::keep_room(news.clone(), Rc::clone(&starter)));
         let shell = Shell {
             source,
-            callers: Callers::new(news.clone(), sockets, limit.now),
+            callers: Callers::new(urgent.clone(), sockets, limit.now),
             fences: Fences::new(news.clone(), Rc::clone(&starter), resolver.clone()),
             starter,
             workers: Workers::new(news.clone(), manner, pidfile_path, forks, config.realtime),
@@ -181,8 +181,8 @@ fn start(args: &DaemonArgs, readiness: Option<Readiness>) -> Result<(), StartErr
             feeder,
             files,
             roles: None,
-            originals: Originals::new(news.clone()),
-            links: Links::new(news.clone(), resolver.clone()),
+            originals: Originals::new(urgent.clone()),
+            links: Links::new(urgent.clone(), resolver.clone()),
             votes,
             parts_changed,
             events,
@@ -194,7 +194,7 @@ fn start(args: &DaemonArgs, readiness: Option<Readiness>) -> Result<(), StartErr
             found,
             statedir_wanted,
         };
-        let left = shell.run(config, peers, signals, Alarm::new()?, inbox).await;
+        let left = shell.run(config, peers, signals, Alarm::new()?, Inbox { urgent: first, others }).await;
         if left.is_empty() { Ok(()) } else { Err(StartError::MayStillRun(left.join(", "))) }
     };
     let end = LocalSet::new().block_on(&runtime, Box::pin(run));

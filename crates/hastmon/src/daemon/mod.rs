@@ -93,6 +93,24 @@ enum News {
     Loaded(Result<(Box<Config>, Sockets), ReloadError>),
 }
 
+/// Where news wait for the loop. A task gets one message in for each round of its line, so a link, which carries all leases, must not stand in one with a
+/// thousand guardians.
+struct Inbox {
+    /// From the network, and from the disk of the votes.
+    urgent: mpsc::Receiver<News>,
+    others: mpsc::Receiver<News>,
+}
+
+impl Inbox {
+    /// From either line by chance: a flood in one holds up nothing in the other.
+    async fn recv(&mut self) -> Option<News> {
+        tokio::select! {
+            news = self.urgent.recv() => news,
+            news = self.others.recv() => news,
+        }
+    }
+}
+
 struct Signals {
     hangup: Signal,
     terminate: Signal,
@@ -150,7 +168,7 @@ impl Shell {
         peers: PeerProtocol,
         mut signals: Signals,
         mut alarm: Alarm,
-        mut inbox: mpsc::Receiver<News>,
+        mut inbox: Inbox,
     ) -> Vec<String> {
         let started =
             Event::DaemonStarted { version: env!("CARGO_PKG_VERSION").to_string(), node: config.node.clone() };
@@ -196,7 +214,8 @@ impl Shell {
             self.opened = None;
         }
         // No task shall wait for room in it.
-        inbox.close();
+        inbox.urgent.close();
+        inbox.others.close();
         self.workers.say_farewell().await;
         self.roles.take().into_iter().for_each(roles::Note::remove);
         self.events.tell(&daemon, None, Event::DaemonStopped);

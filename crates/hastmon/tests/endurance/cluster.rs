@@ -130,7 +130,9 @@ impl Cluster {
             _ => "secondary",
         };
         let title = format!("hastmon: res ({role})");
-        wait_some(&format!("{node} has its worker"), || self.lab.worker(node, &title))
+        // One that was adopted is no child of the daemon.
+        let is_it = |pid: &i32| process::title(*pid).as_ref() == Some(&title);
+        wait_some(&format!("{node} has its worker"), || self.lab.res(node).worker.filter(is_it))
     }
 
     // Scripts.
