@@ -356,10 +356,8 @@ impl Daemon {
             self.calmly(pass, id, |supervisor, cx| {
                 if is_same {
                     supervisor.on_same_answer(cx, id, began);
-                } else {
-                    supervisor.wake_soon(cx);
                 }
-                !is_same
+                !is_same && supervisor.on_news(cx, true)
             });
         }
     }

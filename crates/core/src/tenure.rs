@@ -126,9 +126,6 @@ impl Tenure {
 
     fn of(now: Instant, assignment: Assignment) -> Box<Self> {
         let mut ward = Ward::new(now, assignment.adopted.clone());
-        if ward.has_begun() {
-            ward.tell(Command::Reconfigure(assignment::for_guardian(&assignment.resource)));
-        }
         if assignment.only_stops() {
             // Nobody renews the lease of that.
             ward.tell(Command::Hurry);

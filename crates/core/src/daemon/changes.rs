@@ -111,6 +111,7 @@ impl Daemon {
                     supervisor.vote_after(&mut cx, follows.filter(|_| !legacy));
                     supervisor.set_room(&self.room);
                     supervisor.take_up(&mut cx, earlier);
+                    supervisor.update_adopted();
                     supervisor
                 }
             };

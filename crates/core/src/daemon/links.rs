@@ -37,24 +37,38 @@ pub(crate) struct Links {
     pub(super) news: Vec<(Owner, SessionEvent)>,
 }
 
+/// Which link will do for a session.
+#[derive(Clone, Copy)]
+enum Fits {
+    Any,
+    /// One whose handshake is still to come.
+    Fresh,
+    /// The other node knows no bundles.
+    Own,
+}
+
 impl Links {
     /// Begins a session.
     pub(crate) fn open(&mut self, owner: Owner, call: LinkCall, times: Times) {
         let session = Session { owner, hello: call.hello.encode(), is_up: false };
-        self.place(session, Link::new(call, times), true);
+        self.place(session, Link::new(call, times), Fits::Any);
     }
 
-    /// Puts a session on the newest link that is like `new`, or else on that. `may_be_up`: one that is up will do.
-    fn place(&mut self, session: Session, new: Link, may_be_up: bool) {
+    /// Puts a session on the newest link that is like `new`, or else on that.
+    fn place(&mut self, session: Session, new: Link, fits: Fits) {
         self.last_number += 1;
         let number = self.last_number;
-        let takes_it = |link: &Link| match link.state {
-            State::Wanted | State::Opening(_) => link.is_like(&new),
-            // One that all have left for its silence is closed.
-            State::Shared => may_be_up && (link.silence.is_none() || !link.sessions.is_empty()) && link.is_like(&new),
-            State::Plain => false,
+        let alike = || self.all.iter().rev().filter(|(_, link)| link.is_like(&new));
+        // One that all have left for its silence is closed.
+        let is_up = |link: &Link| link.state == State::Shared && (link.silence.is_none() || !link.sessions.is_empty());
+        let up = || alike().find(|(_, link)| is_up(link));
+        let fresh = || alike().find(|(_, link)| matches!(link.state, State::Wanted | State::Opening(_)));
+        let found = match fits {
+            Fits::Any => up().or_else(fresh),
+            Fits::Fresh => fresh(),
+            Fits::Own => None,
         };
-        let id = self.all.iter().rfind(|(_, link)| takes_it(link)).map_or(LinkId(number), |(id, _)| *id);
+        let id = found.map_or(LinkId(number), |(id, _)| *id);
         self.places.insert(session.owner, (id, number));
         self.touched.insert(id);
         self.all.entry(id).and_modify(|link| link.suit(&new)).or_insert(new).add(number, session);
@@ -120,15 +134,16 @@ impl Links {
             return out.push(Action::CloseLink(id));
         };
         let (others, like) = (link.begin(first, bundle::first_session(welcome).is_some()), link.another());
+        let fits = if link.state == State::Shared { Fits::Any } else { Fits::Own };
         self.hear((id, first), welcome);
-        others.into_iter().for_each(|session| self.place(session, like.another(), true));
+        others.into_iter().for_each(|session| self.place(session, like.another(), fits));
         let Some((old_id, old)) = old else { return };
         out.push(Action::CloseLink(old_id));
         for session in old.sessions.into_values() {
             if session.is_up {
                 self.end(&session, SessionEvent::Dead)
             } else {
-                self.place(session, like.another(), true)
+                self.place(session, like.another(), Fits::Any)
             }
         }
     }
@@ -188,7 +203,7 @@ impl Links {
             Some((session, _)) if session.is_up => {
                 self.end(&session, SessionEvent::Failed("the other side closed the connection".to_string()))
             }
-            Some((session, new)) => self.place(session, new, false),
+            Some((session, new)) => self.place(session, new, Fits::Fresh),
             None => {}
         }
     }
@@ -211,7 +226,7 @@ impl Links {
             for session in core::mem::take(&mut link.sessions).into_values() {
                 // One that has just been put on it has had no attempt yet.
                 if link.state == State::Shared && !session.is_up {
-                    self.place(session, link.another(), false);
+                    self.place(session, link.another(), Fits::Fresh);
                 } else {
                     self.end(&session, event.clone());
                 }

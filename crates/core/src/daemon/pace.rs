@@ -8,6 +8,9 @@ const FREE: u32 = 32;
 /// Beyond that there is one in this time: a hundred in a second take about a third of a processor.
 const STEP: Duration = Duration::from_millis(10);
 
+/// One calm resource in this time hears news that can wait. A thousand at once would keep the links from renewing their leases.
+const WAKE_STEP: Duration = Duration::from_millis(10);
+
 /// So many scripts are told of a complaint at once,
 const FREE_NEWS: u32 = 128;
 /// and beyond that one in this time.
@@ -25,6 +28,8 @@ pub(crate) struct Pace {
     news_free_at: Instant,
     /// When the next silent guardian of a standby may be replaced.
     replaces_at: Instant,
+    /// When the next calm resource would hear its news, if none were free.
+    wakes_at: Instant,
 }
 
 impl Pace {
@@ -33,6 +38,15 @@ impl Pace {
         let at = self.next.max(now - STEP * FREE);
         self.next = at + STEP;
         at.max(now)
+    }
+
+    /// Whether a calm resource may hear now of news that can wait.
+    pub(crate) fn may_wake(&mut self, now: Instant) -> bool {
+        let at = self.wakes_at.max(now - WAKE_STEP * FREE_NEWS);
+        if at <= now {
+            self.wakes_at = at + WAKE_STEP;
+        }
+        at <= now
     }
 
     /// Whether a script may be told of a complaint, on which no takeover waits.

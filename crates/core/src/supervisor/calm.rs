@@ -21,6 +21,8 @@ use crate::lease::rules::{Rule, is_off};
 use crate::pair::is_fenced_pair;
 use crate::routine::{FIRST_CALL_BEATS, Routine};
 use crate::tenure::input::Input;
+use crate::tenure::order::Order;
+use crate::tenure::session::SessionEvent;
 use crate::time::{Duration, Instant, next_beat};
 use crate::types::{Role, State};
 
@@ -51,8 +53,11 @@ pub(super) struct Calm {
     places: Vec<Place>,
     /// Counts the heartbeats.
     beat: u32,
-    /// Resources that have begun together are not looked at together.
-    shift: u32,
+    /// It ends when it has its turn.
+    has_news: bool,
+    /// Nodes whose answers have changed in this heartbeat, and those that are lost.
+    changed: usize,
+    lost: usize,
     sign_beats: u32,
     /// The last rounds of votes, the newest first: when each began, and how many it has got.
     votes: [(Instant, usize); MAX_ROUNDS],
@@ -70,8 +75,6 @@ struct Check {
     due: Instant,
     /// Heartbeats since, but for those in which it has waited for the machine.
     late: u32,
-    /// The calm ends with it, or at the next heartbeat.
-    is_last: bool,
 }
 
 impl Supervisor {
@@ -95,6 +98,7 @@ impl Supervisor {
             routine.sessions.iter().map(|session| cx.common.links.shared(id, *session)).collect::<Option<_>>()?;
         let heartbeat = self.settings.heartbeat_interval;
         let shift = cx.common.routines.next_shift();
+        self.latest.calm_beat.get_or_insert(shift);
         if cx.common.resources > 1 {
             let is_spread = routine.status.is_some() && routine.status_beats == 1;
             routine.due = in_step(routine.due, heartbeat, if is_spread { u64::from(shift) % GROUPS } else { 0 });
@@ -112,7 +116,9 @@ impl Supervisor {
             routine,
             places,
             beat: 0,
-            shift,
+            has_news: false,
+            changed: 0,
+            lost: 0,
             sign_beats,
             votes,
             until: None,
@@ -145,12 +151,26 @@ impl Supervisor {
         self.tell(cx.now, Input::Timer);
     }
 
-    /// Another node has news. Among many resources a call of `status` is let end first, or the guardians would have to repeat them all.
-    pub(crate) fn wake_soon(&mut self, cx: &mut Context<'_>) {
-        match self.latest.calm.as_mut().and_then(|calm| calm.check.as_mut()) {
-            Some(check) if cx.common.has_many() => check.is_last = true,
-            _ => self.wake(cx, None),
+    /// Another node has news. `is_answer`: in the place of its vote. Says whether the calm has ended for that.
+    pub(crate) fn on_news(&mut self, cx: &mut Context<'_>, is_answer: bool) -> bool {
+        let Some(calm) = &mut self.latest.calm else { return false };
+        calm.changed += usize::from(is_answer);
+        let wakes = !(self.latest.is_one_of_many && calm.puts_off());
+        if wakes {
+            self.wake(cx, None);
         }
+        wakes
+    }
+
+    /// Whether an input waits until the calm ends. A lost node is news for all resources in the same moment, which hear it in turn.
+    pub(super) fn puts_off(&mut self, input: &Input) -> bool {
+        let Some(calm) = self.latest.calm.as_mut().filter(|_| self.latest.is_one_of_many) else { return false };
+        match input {
+            Input::Link(_, SessionEvent::Failed(_)) => calm.lost += 1,
+            Input::Order(Order::ServedBy(None)) if self.settings.fence.is_none() => {}
+            _ => return false,
+        }
+        calm.puts_off()
     }
 
     /// The heartbeat that was planned for `due`. Says whether more has changed than that what is expected may come later.
@@ -159,9 +179,12 @@ impl Supervisor {
         let (now, heartbeat) = (cx.now, self.settings.heartbeat_interval);
         let has_own_vote = |held: &crate::routine::Held| self.peers.vote_again(now, &self.settings, &held.ask);
         let is_over = self.lease_until.is_some_and(|until| now >= until);
-        let has_news = calm.check.as_ref().is_some_and(|check| check.is_last);
-        if is_over || has_news || calm.is_stuck(cx, heartbeat) || !calm.routine.lease.as_ref().is_none_or(has_own_vote)
-        {
+        if is_over || calm.is_stuck(cx, heartbeat) || !calm.routine.lease.as_ref().is_none_or(has_own_vote) {
+            self.wake(cx, None);
+            return true;
+        }
+        calm.routine.due = next_beat(due, now, heartbeat);
+        if calm.has_news && cx.common.pace.may_wake(now) {
             self.wake(cx, None);
             return true;
         }
@@ -170,16 +193,16 @@ impl Supervisor {
         }
         calm.votes.rotate_right(1);
         (calm.votes[0], calm.beat) = ((now, 1), calm.beat.wrapping_add(1));
-        let beat = calm.beat.wrapping_add(calm.shift);
+        let beat = self.latest.calm_beat.unwrap_or_default().wrapping_add(1);
+        (self.latest.calm_beat, calm.changed) = (Some(beat), 0);
         if calm.routine.status.is_some() && calm.check.is_none() && beat.is_multiple_of(calm.routine.status_beats) {
             let number = cx.common.routines.checks.add(id);
-            calm.check = Some(Check { number, due: now, late: 0, is_last: false });
+            calm.check = Some(Check { number, due: now, late: 0 });
             cx.out.push(Action::Check(number, Arc::clone(&calm.probe)));
         }
         if beat.is_multiple_of(LATENESS_BEATS) {
             self.report.iter_mut().for_each(|report| report.lateness = calm.lateness.worst(now, heartbeat));
         }
-        calm.routine.due = next_beat(due, now, heartbeat);
         cx.common.routines.plan(calm.routine.due, id);
         let Some(tenure) = self.latest.tenure.as_mut().filter(|_| beat.is_multiple_of(calm.sign_beats)) else {
             return false;
@@ -220,10 +243,7 @@ impl Supervisor {
         } else if self.role == Role::Primary
             || self.lease_report().is_some_and(|lease| lease.not_ready.is_some() == why_not_ready(&output).is_some())
         {
-            if check.is_last {
-                self.wake(cx, None);
-            }
-            return check.is_last;
+            return false;
         }
         self.wake(cx, Some(exit));
         true
@@ -261,6 +281,12 @@ impl Supervisor {
 }
 
 impl Calm {
+    /// News wait for their turn as long as a majority renews the lease.
+    fn puts_off(&mut self) -> bool {
+        self.has_news = true;
+        self.routine.lease.as_ref().is_none_or(|held| self.places.len() + 1 >= held.majority + self.changed + self.lost)
+    }
+
     /// Whether the script takes too long. Asked once in a heartbeat.
     fn is_stuck(&mut self, cx: &Context<'_>, heartbeat: Duration) -> bool {
         let Some(check) = &mut self.check else { return false };

@@ -37,6 +37,8 @@ pub(super) struct Latest {
     pub(super) inbox: Vec<Input>,
     pub(super) undone: Vec<Action>,
     pub(super) told_at: Option<Instant>,
+    /// Counts its calm heartbeats, from another number for each resource: those that have begun together are not looked at together.
+    pub(super) calm_beat: Option<u32>,
     pub(super) calm: Option<Box<Calm>>,
 }
 

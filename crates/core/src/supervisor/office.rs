@@ -64,9 +64,20 @@ impl Supervisor {
     /// The tenure hears it in this turn, when nothing else is being decided.
     pub(crate) fn tell(&mut self, now: Instant, input: Input) {
         if self.latest.tenure.as_mut().is_some_and(|tenure| self.latest.calm.is_none() || !tenure.shrugs_off(&input)) {
+            if !self.puts_off(&input) {
+                self.latest.told_at = Some(now);
+            }
             self.latest.inbox.push(input);
-            self.latest.told_at = Some(now);
         }
+    }
+
+    /// A guardian that was adopted goes by the file of today. One whose resource has left the file keeps what it has.
+    pub(crate) fn update_adopted(&mut self) {
+        self.latest
+            .tenure
+            .iter_mut()
+            .filter(|tenure| tenure.ward().has_begun())
+            .for_each(|tenure| tenure.tell_settings());
     }
 
     /// The guardian has spoken.

@@ -148,7 +148,7 @@ impl Supervisor {
         }
         if !self.peers.is_proven(conn) {
             // It may be missed here, and is called back.
-            self.wake_soon(cx);
+            self.on_news(cx, false);
         }
         let unfit = standby::unfit(cx.now, self);
         self.peers.set_unfit(unfit);

@@ -99,10 +99,14 @@ impl Tenure {
         }
     }
 
+    pub(crate) fn tell_settings(&mut self) {
+        self.base.ward.tell(Command::Reconfigure(for_guardian(&self.base.resource)));
+    }
+
     /// Settings that are in force from now on.
     fn reconfigure(&mut self, now: Instant, resource: Box<Resource>) {
-        self.base.ward.tell(Command::Reconfigure(for_guardian(&resource)));
         let old = core::mem::replace(&mut self.base.resource, resource);
+        self.tell_settings();
         // By a shorter heartbeat it may be due already.
         self.base.report_due = now;
         if let Some(members) = &mut self.members {

@@ -68,7 +68,11 @@ impl Tenure {
             Duty::Watchdog { .. } | Duty::Polls(_) | Duty::Init => {}
         }
         self.members.iter_mut().for_each(|members| members.wake(now));
-        if !self.base.spacing.is_one_of_many() || said.is_some() || is_called {
+        let doubts = said.is_some() || (is_called && status_at <= now);
+        if doubts {
+            self.base.watch.end();
+        }
+        if doubts || !self.base.spacing.is_one_of_many() {
             self.calm_since = now;
         }
         self.base.report_due = now;

@@ -3,6 +3,7 @@
 use alloc::vec;
 
 use crate::daemon::Action;
+use crate::guardian::Command;
 use crate::hooks::Hook;
 use crate::supervisor::WorkerExit;
 use crate::testing::net::{A, B, Net, file};
@@ -168,4 +169,15 @@ fn what_is_forced_runs_on_under_the_next_daemon() {
     restart(&mut net, &["r"]);
     net.wait(s(20));
     net.assert_undisturbed();
+}
+
+#[test]
+fn what_has_left_the_file_does_not_get_the_settings_of_another_resource() {
+    let mut net = Net::calm(&["q", "r"]);
+    restart(&mut net, &["q on_stop_failure reboot"]);
+    let is_told = |name: &str| {
+        let is_it = |command: &Command| matches!(command, Command::Reconfigure(new) if new.name == name);
+        net.count(A, |action| matches!(action, Action::Brief(_, brief) if brief.commands.iter().any(is_it)))
+    };
+    assert_eq!((is_told("q"), is_told("r")), (1, 0));
 }
