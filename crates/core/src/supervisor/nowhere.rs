@@ -45,7 +45,11 @@ impl Supervisor {
         match self.role {
             Role::Init => true,
             Role::Primary => state.is_some_and(|state| state != State::Stopped),
-            Role::Watchdog => state == Some(State::Run) || self.lease_report().is_some_and(|lease| lease.turn_awaited),
+            // Of a thousand the last ones begin late, and have heard of nobody until then.
+            Role::Watchdog => {
+                state.is_none_or(|state| state == State::Run)
+                    || self.lease_report().is_some_and(|lease| lease.turn_awaited)
+            }
             Role::Secondary => {
                 let holder = self.lease_report().and_then(|lease| lease.others.holder());
                 self.primary.is_some() || holder.is_some() || self.peers.runs_on_now(now, &self.settings).is_some()

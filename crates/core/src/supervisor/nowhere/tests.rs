@@ -101,3 +101,11 @@ fn a_watchdog_raises_no_alarm_while_a_primary_waits_for_its_turn() {
     let lease = LeaseReport { turn_awaited: false, ..lease };
     assert!(told_in(&mut bench, 600, State::Unknown, &lease).is_some());
 }
+
+#[test]
+fn a_watchdog_that_begins_late_counts_from_then() {
+    let mut bench = of(Role::Watchdog, "");
+    bench.wait(s(30));
+    let lease = LeaseReport { in_reach: 3, voters: 3, ..LeaseReport::default() };
+    assert_eq!(told_in(&mut bench, 2, State::Unknown, &lease), None);
+}

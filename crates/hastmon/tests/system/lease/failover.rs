@@ -42,7 +42,7 @@ fn with_auto_takeover_off_it_is_left_to_an_operator_until_a_reload_says_otherwis
 }
 
 #[test]
-fn a_killed_daemon_has_its_worker_stop_and_give_the_lease_back() {
+fn a_killed_daemon_has_its_worker_stop_before_another_node_starts() {
     let lab = cluster();
     let before = epoch(&lab, "a");
     let start = now_ns();
