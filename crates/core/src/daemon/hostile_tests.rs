@@ -198,7 +198,7 @@ fn hello_at(node: &str, address: &str) -> List {
     tag::with_called(DaemonBench::hello_of(node, Role::Secondary, 1).encode(), &[address.parse().unwrap()])
 }
 
-/// The first messages of a worker, a trunk and an inquiry, without a tag.
+/// The first messages of a session, a link and an inquiry, without a tag.
 fn firsts(node: &str) -> [List; 3] {
     let hello = hello_at(node, if node == "c" { "10.0.0.3" } else { "10.0.0.2" });
     let [version, node, resource] = ["1", node, RESOURCE].map(ToString::to_string);
