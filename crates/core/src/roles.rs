@@ -62,7 +62,7 @@ impl Roles {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::daemon::{Daemon, PeerProtocol};
+    use crate::daemon::PeerProtocol;
     use crate::succession::Found;
     use crate::testing::DaemonBench;
     use crate::testing::lease::lease_config;
@@ -75,7 +75,7 @@ mod tests {
         let note = Roles::of(bench.daemon.resources()).to_text();
         let roles = note.map(|text| Roles::from_text(&text).unwrap()).unwrap_or_default();
         let found = Found { roles, ..Found::default() };
-        Daemon::with_found(bench.now, config(after), PeerProtocol::Lease, 1, found).0.resources()[0].role()
+        DaemonBench::bare(bench.now, config(after), PeerProtocol::Lease, found).0.resources()[0].role()
     }
 
     #[test]

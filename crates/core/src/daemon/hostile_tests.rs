@@ -5,7 +5,7 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::net::IpAddr;
 
-use super::{Action, ConnId, Daemon, Input, PeerProtocol};
+use super::{Action, ConnId, Input};
 use crate::config::{Key, Theirs};
 use crate::event::Event;
 use crate::names::Names;
@@ -70,11 +70,16 @@ fn whoever_polls_all_the_time_does_not_keep_the_worker_busy() {
 fn a_flood_of_complaints_is_told_as_a_count_and_changes_nothing_while_a_primary_is_connected() {
     let mut bench = bench(Role::Secondary);
     bench.connect(B, 0);
+    let lines = |bench: &mut DaemonBench| {
+        bench.actions.retain(|action| !matches!(action, Action::Event(_, Event::HookEnded { .. })));
+        lines(bench)
+    };
     bench.take();
     (0..5000).for_each(|_| _ = bench.complain(WATCHDOG));
     assert_eq!((bench.role(), lines(&mut bench).len()), (Role::Secondary, BURST as usize));
     bench.wait(INTERVAL);
-    let told = lines(&mut bench);
+    let mut told = lines(&mut bench);
+    told.retain(|line| line.contains(WATCHDOG));
     assert!(told.len() == 1 && told[0].ends_with("(and 4979 more like this)"), "{told:?}");
 }
 
@@ -97,12 +102,13 @@ fn a_request_to_set_a_role_over_the_network_is_refused_and_names_the_peer_also_d
 
 #[test]
 fn news_of_one_heartbeat_are_not_lost_when_polls_come_at_different_times() {
-    let mut bench = bench(Role::Primary);
+    let mut bench = DaemonBench::new("").without("b c").in_role(Role::Primary);
     for _ in 0..8 {
-        bench.poll(WATCHDOG, RESOURCE);
         bench.wait(ms(250));
+        let before = bench.permit().unwrap().until;
+        bench.poll(WATCHDOG, RESOURCE);
+        assert_eq!(bench.permit().unwrap().until, before + ms(250));
     }
-    assert_eq!(bench.orders().len(), 8);
 }
 
 #[test]
@@ -163,8 +169,7 @@ fn the_next_daemon_begins_with_the_addresses_found_last() {
 
     let found = Found { names: known("192.0.2.9"), ..Found::default() };
     let config = config("remote db.example role_on_start secondary");
-    let (daemon, actions) = Daemon::with_found(bench.now, config, PeerProtocol::Lease, 1, found);
-    (bench.daemon, bench.actions) = (daemon, actions);
+    bench.restart(config, found);
     assert!(bench.daemon.knows("192.0.2.9".parse().unwrap()), "before any name service has answered");
     assert_eq!(recorded_names(&mut bench), []);
 }

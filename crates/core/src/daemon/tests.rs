@@ -4,8 +4,6 @@ use super::reloads::MAX_RELOAD_CALLERS;
 use super::*;
 use crate::config::Algorithm;
 use crate::supervisor::WorkerExit;
-use crate::tenure::Finding;
-use crate::tenure::{Farewell, Order, RemoteReport, Report};
 use crate::testing::{B, C, DaemonBench, RESOURCE, WATCHDOG, config, config_of, ms, s};
 use crate::types::{ErrorCode, Role, State};
 use crate::wire::nv::List;
@@ -14,7 +12,6 @@ use crate::wire::reply::{Entry, Reply, RoleReply, StatusReply, SwitchoverReply, 
 use crate::wire::request::{Request, Via};
 use crate::wire::session::{Answer, Refusal};
 use crate::wire::signature::Signature;
-use alloc::boxed::Box;
 use alloc::string::ToString;
 use alloc::{format, vec};
 use core::net::IpAddr;
@@ -70,13 +67,12 @@ fn at_the_end_primaries_are_ended_a_few_at_once_and_everything_else_now() {
     bench.wait(s(10));
     bench.take();
     bench.give(Input::Stop);
-    assert_eq!(bench.orders().len(), 100 + 32);
+    assert_eq!(bench.left().len(), 100 + 32);
     bench.wait(ms(250));
-    assert_eq!(bench.orders().len(), 100 + 37, "some take long");
+    assert_eq!(bench.left().len(), 100 + 37, "some take long");
     for steps in 0.. {
-        let workers: Vec<WorkerId> = bench.daemon.resources().iter().filter_map(Supervisor::worker).collect();
-        for id in workers.into_iter().rev().take(40) {
-            bench.give(Input::WorkerExited(id, WorkerExit::Farewell(Farewell::AsOrdered)));
+        for id in bench.left().into_iter().rev().take(40) {
+            bench.ends(id);
         }
         if bench.actions.iter().any(|action| matches!(action, Action::Exit)) {
             return assert!(steps >= 4 && bench.daemon.resources().is_empty());
@@ -104,8 +100,9 @@ fn many_workers_begin_one_after_the_other_but_those_of_primaries() {
     let text: String =
         (0..100).map(|number| format!("resource r{number} {{ exec /x\n on a {{ remote none }} }}\n")).collect();
     let mut bench = DaemonBench::of(config_of(&text));
-    let begun =
-        |bench: &DaemonBench| bench.actions.iter().filter(|action| matches!(action, Action::Assigned { .. })).count();
+    let begun = |bench: &DaemonBench| {
+        bench.actions.iter().filter(|action| matches!(action, Action::StartWorker { .. })).count()
+    };
     let all = |bench: &mut DaemonBench, role, resources: &[&str]| {
         bench.control(&Request::SetRole { role, resources: names(resources), force: false });
     };
@@ -125,7 +122,7 @@ fn many_workers_begin_one_after_the_other_but_those_of_primaries() {
 fn a_resource_that_is_gone_or_fences_no_more_does_not_count_for_which_of_two_hosts_goes_first() {
     let other = config_of("resource other { exec /r on a { remote 10.0.0.2 } on b { remote 10.0.0.1 } }");
     for next in [other, crate::testing::lease::lease_config(&["b"], "", "")] {
-        let mut bench = DaemonBench::bound_to_b("fence /off", s(4), true);
+        let mut bench = DaemonBench::bound_to_b("fence /off", s(4), true).in_role(Role::Secondary);
         assert_eq!(bench.daemon.common.rivals.goes_first("b", "a"), Some(true));
         bench.reload(next);
         assert_eq!(bench.daemon.common.rivals.goes_first("b", "a"), None);

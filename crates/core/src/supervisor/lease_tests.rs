@@ -1,25 +1,17 @@
 //! The daemon's side of one resource with the lease.
 
 use super::*;
-use crate::daemon::{Daemon, PeerProtocol};
-use crate::event::GiveUp;
-use crate::lease::Grant;
-use crate::lease::{Ask, GivenBack, Kind, Release, Terms};
+use crate::hooks::Hook;
+use crate::lease::{Ask, Kind, Release};
 use crate::succession::Found;
-use crate::tenure::Farewell;
-use crate::tenure::Finding;
-use crate::tenure::Order;
 use crate::testing::lease::lease_config;
-use crate::testing::lease::waiting;
-use crate::testing::supervised::{held, of};
+use crate::testing::supervised::of;
 use crate::testing::{DaemonBench, RESOURCE, ms, s};
 use crate::time::Duration;
 use crate::types::State;
 use crate::wire::peer::Said;
 use alloc::string::ToString;
 use alloc::vec::Vec;
-
-const TERMS: Terms = Terms::with_stop(Duration::from_secs(3), Duration::from_secs(1));
 
 fn released_by(node: &str, successor: Option<&str>) -> Release {
     let successor = successor.map(ToString::to_string);
@@ -38,14 +30,14 @@ fn complain(bench: &mut DaemonBench, conn: ConnId, released: bool) {
 fn a_secondary_is_served_by_a_primary_that_beats_until_that_is_silent() {
     let mut bench = of(Role::Secondary, "", "");
     let b = bench.peer("b", Role::Primary, 100, State::Run);
-    assert_eq!(bench.orders(), [Order::ServedBy(Some("tcp4://10.0.0.2".to_string()))]);
+    assert_eq!(bench.host.hooks, [Hook::Connect]);
     bench.take();
     bench.beat(b, 2, State::Run, None);
-    assert!(bench.orders().is_empty());
+    assert!(bench.host.hooks.is_empty());
     bench.wait(ms(1_999));
-    assert!(bench.orders().is_empty());
+    assert_eq!(bench.calls(Hook::Disconnect), 0);
     bench.wait(ms(1));
-    assert_eq!(bench.orders(), [Order::ServedBy(None)]);
+    assert_eq!((bench.calls(Hook::Disconnect), bench.stands()), (1, false));
 }
 
 #[test]
@@ -54,7 +46,7 @@ fn the_end_of_a_primarys_connection_is_told_at_once() {
     let b = bench.peer("b", Role::Primary, 100, State::Run);
     bench.take();
     bench.give(crate::daemon::Input::Gone { conn: b, why: None });
-    assert_eq!(bench.orders(), [Order::ServedBy(None)]);
+    assert_eq!((bench.calls(Hook::Disconnect), bench.stands()), (1, false));
 }
 
 #[test]
@@ -63,7 +55,7 @@ fn complaints_alone_make_nobody_stand_and_are_told() {
     let c = bench.peer("c", Role::Watchdog, 100, State::Unknown);
     bench.take();
     (0..9).for_each(|_| complain(&mut bench, c, false));
-    assert!(!bench.is_told_to_stand());
+    assert!(!bench.stands());
     assert!(bench.told().iter().any(|event| matches!(event, Event::ComplaintHeard { count: 9, .. })));
 }
 
@@ -76,42 +68,38 @@ fn a_watchdog_that_tells_of_a_release_before_the_primary_is_gone_is_not_forgotte
         let c = bench.peer("c", Role::Watchdog, 100, State::Unknown);
         bench.take();
         complain(&mut bench, c, true);
-        assert!(bench.orders().is_empty(), "a primary is connected");
+        assert!(!bench.stands(), "a primary is connected");
         bench.wait(later);
         bench.give(crate::daemon::Input::Gone { conn: b, why: None });
-        assert!(bench.orders().contains(&Order::ServedBy(None)));
-        assert_eq!(bench.is_told_to_stand(), stands);
+        assert_eq!(bench.calls(Hook::Disconnect), 1);
+        assert_eq!(bench.stands(), stands);
     }
-}
-
-/// By `b`, a moment ago.
-fn given_back(bench: &DaemonBench, epoch: u64) -> Option<GivenBack> {
-    let hold = crate::timing::terms(bench.daemon.resources()[0].settings()).hold();
-    Some(GivenBack { node: "b".to_string(), epoch, until: bench.now + hold })
 }
 
 #[test]
 fn a_lease_that_was_given_back_need_not_be_waited_for() {
     let mut bench = of(Role::Secondary, "", "");
     let c = bench.peer("c", Role::Watchdog, 100, State::Unknown);
+    bench.on("b c", |other| other.is_bound_to("b"));
     bench.take();
     complain(&mut bench, c, true);
-    assert_eq!(bench.orders(), [Order::Stand { highest: 0, released: true, given_back: None }]);
+    assert_eq!(bench.stands_for(), Some(1));
     // Its last holder says so itself.
     let mut bench = of(Role::Secondary, "", "");
     let b = bench.peer("b", Role::Primary, 100, State::Run);
+    bench.on("b c", |other| other.is_bound_to("b"));
     bench.take();
+    bench.on("b c", |other| other.refuses = Some(crate::lease::Refusal::Bound { holder: "b".to_string(), left: s(4) }));
     bench.said(b, &release("b", Some("a")));
-    assert_eq!(
-        bench.orders(),
-        [Order::ServedBy(None), Order::Stand { highest: 1, released: true, given_back: given_back(&bench, 1) }]
-    );
+    assert_eq!((bench.calls(Hook::Disconnect), bench.stands_for()), (1, Some(2)));
+    assert!(bench.has_said(&Said::GivenBack { node: "b".to_string(), epoch: 1 }), "to those who have not heard of it");
     // For another one.
     let mut bench = of(Role::Secondary, "", "");
     let b = bench.peer("b", Role::Primary, 100, State::Run);
+    bench.on("b c", |other| other.is_bound_to("b"));
     bench.take();
     bench.said(b, &release("b", Some("c")));
-    assert_eq!(bench.orders(), [Order::ServedBy(None)]);
+    assert_eq!((bench.calls(Hook::Disconnect), bench.stands()), (1, false));
 }
 
 /// The worker that stands has rested, and heard nothing of the epoch since.
@@ -124,119 +112,109 @@ fn who_stands_is_told_what_this_node_has_voted_for() {
     bench.recorded(id, Ok(()));
     bench.take();
     bench.said(b, &Said::Release(Release { epoch: 7, ..released_by("b", Some("a")) }));
-    assert_eq!(
-        bench.orders(),
-        [Order::ServedBy(None), Order::Stand { highest: 7, released: true, given_back: given_back(&bench, 7) }]
-    );
+    assert_eq!(bench.stands_for(), Some(8));
 }
 
 #[test]
 fn who_is_named_as_successor_does_not_hold_off_after_failed_starts() {
     for (successor, stands) in [("a", true), ("c", false)] {
         let mut bench = of(Role::Primary, "", "");
-        bench.worker_exits(WorkerExit::Farewell(Farewell::GaveUp(GiveUp::StartsFailed(2))));
-        bench.reports(State::Stopped, None);
+        bench.gives_up();
         let b = bench.peer("b", Role::Primary, 100, State::Run);
         bench.take();
         bench.said(b, &release("b", Some(successor)));
-        assert_eq!(bench.is_told_to_stand(), stands, "{successor}: {:?}", bench.orders());
+        assert_eq!(bench.stands(), stands, "{successor}");
     }
 }
 
 #[test]
 fn a_secondary_whose_worker_has_won_is_primary_with_that_lease() {
     let mut bench = of(Role::Secondary, "", "");
-    let grant = Grant { epoch: 5, until: bench.now + s(3), terms: TERMS };
-    let id = bench.worker();
-    bench.give(crate::daemon::Input::Worker(id, Finding::Won(grant)));
+    assert!(bench.within(s(3), DaemonBench::stands));
+    let (epoch, until) = (bench.stands_for(), bench.now + s(3));
     assert_eq!(bench.role(), Role::Primary);
-    assert!(matches!(&bench.orders()[..], [Order::End { hurry: true, .. }]));
+    bench.take();
     bench.worker_ends();
-    let (_, assignment) = bench.started().pop().unwrap();
-    assert_eq!((assignment.role, assignment.lease.unwrap().grant), (Role::Primary, Some(grant)));
+    let (_, charge) = bench.started().pop().unwrap();
+    assert_eq!(charge.first.permit.map(|permit| (permit.epoch, permit.until)), Some((epoch, until)));
+    assert!(bench.runs() && !bench.stands());
 }
 
 #[test]
 fn a_secondary_that_hears_a_primary_again_gives_back_what_it_has_won() {
     let mut bench = of(Role::Secondary, "", "");
+    bench.wait(s(2));
+    bench.on("b c", |other| other.is_mute = true);
+    assert!(bench.within(s(1), DaemonBench::stands));
     bench.peer("b", Role::Primary, 100, State::Run);
-    bench.take();
-    let grant = Grant { epoch: 5, until: bench.now + s(3), terms: TERMS };
-    let id = bench.worker();
-    bench.give(crate::daemon::Input::Worker(id, Finding::Won(grant)));
+    bench.on("b c", |other| other.is_mute = false);
     assert_eq!(bench.role(), Role::Secondary);
-    assert_eq!(bench.orders(), [Order::StandDown]);
+    assert_eq!(bench.released().map(|release| release.epoch), bench.stands_for());
 }
 
-/// The worker had heard of a primary before the daemon heard that it has won, and then the daemon lost that primary.
+/// It is paused while its script still takes note of a complaint.
 #[test]
 fn a_lease_that_was_won_and_given_back_is_not_handed_to_the_next_worker() {
-    let mut bench = of(Role::Secondary, "", "");
-    let grant = Grant { epoch: 5, until: bench.now + s(3), terms: TERMS };
-    let id = bench.worker();
-    bench.give(crate::daemon::Input::Worker(id, Finding::Won(grant)));
-    let release = Release { node: "a".to_string(), epoch: 5, successor: None, reserve: s(2), was_held: true };
-    bench.give(crate::daemon::Input::Worker(id, Finding::Release(release)));
-    bench.worker_ends();
-    let (_, assignment) = bench.started().pop().unwrap();
-    assert_eq!((assignment.role, assignment.lease.unwrap().grant), (Role::Primary, None));
+    let mut bench = of(Role::Secondary, "", "").hanging(Hook::Complain);
+    let c = bench.peer("c", Role::Watchdog, 100, State::Unknown);
+    complain(&mut bench, c, false);
+    complain(&mut bench, c, true);
+    let (resources, by) = (Vec::from([RESOURCE.to_string()]), "root".to_string());
+    bench.control(&crate::wire::request::Request::Pause { resources, by, span: None });
+    assert_eq!(bench.records().last().unwrap().1.hold, Duration::ZERO);
+    bench.worker_ends_soon();
+    let (_, charge) = bench.started().pop().unwrap();
+    assert_eq!((charge.role, charge.first.permit), (Role::Primary, None));
 }
 
 #[test]
 fn force_is_told_and_reaches_the_worker_in_every_role() {
-    let force = |bench: &mut DaemonBench| {
-        let resources = Vec::from([RESOURCE.to_string()]);
-        bench.control(&crate::wire::request::Request::SetRole { role: Role::Primary, resources, force: true });
-    };
-    let mut bench = of(Role::Primary, "", "");
-    force(&mut bench);
-    assert_eq!(bench.orders(), [Order::Force]);
-    for role in [Role::Init, Role::Secondary, Role::Watchdog] {
-        let mut bench = DaemonBench::with_lease("", "");
-        bench.set_role(role);
-        bench.take();
-        force(&mut bench);
-        assert!(bench.told().contains(&Event::Forced), "{role}");
-        if role != Role::Init {
-            bench.worker_ends();
-        }
-        let (_, assignment) = bench.started().pop().unwrap();
-        assert!(assignment.role == Role::Primary && assignment.lease.unwrap().force, "{role}");
+    for role in Role::ALL {
+        let mut bench = forced(role);
+        assert!(bench.told().contains(&Event::Forced) && bench.runs() && bench.detail().is_forced, "{role}");
         // The word of the operator was for that one.
-        bench.take();
-        bench.wait(s(2));
         bench.worker_exits(WorkerExit::Signal(11));
         bench.wait(s(2));
-        let (_, assignment) = bench.started().pop().unwrap();
-        assert!(!assignment.lease.unwrap().force, "{role}");
+        assert!(!bench.runs() && !bench.detail().is_forced, "{role}");
     }
+}
+
+/// It had this role, and reaches nobody.
+fn forced(role: Role) -> DaemonBench {
+    let mut bench = DaemonBench::with_lease("", "").without("b c").in_role(role);
+    let resources = Vec::from([RESOURCE.to_string()]);
+    bench.control(&crate::wire::request::Request::SetRole { role: Role::Primary, resources, force: true });
+    bench.left().into_iter().for_each(|id| bench.ends(id));
+    bench.wait(s(2));
+    bench
 }
 
 #[test]
 fn the_word_of_an_operator_holds_when_a_reload_brings_another_script() {
-    let mut bench = of(Role::Primary, "", "");
-    bench.worker_begins();
-    bench.reports(State::Run, Some(crate::tenure::LeaseReport { is_forced: true, ..Default::default() }));
-    let mut config = lease_config(&["b", "c"], "", "");
-    config.resources[0].exec = crate::testing::assignment(Role::Primary, "exec /other").resource.exec;
-    bench.reload(config);
+    let mut bench = forced(Role::Primary);
+    bench.reload(lease_config(&["b", "c"], "", "exec /other"));
     bench.worker_ends();
-    let (_, assignment) = bench.started().pop().unwrap();
-    assert!(assignment.role == Role::Primary && assignment.lease.unwrap().force);
+    bench.wait(s(2));
+    assert!(bench.runs() && bench.detail().is_forced);
 }
 
+/// One of many has more patience with a node that does not answer.
 #[test]
 fn a_worker_that_runs_hears_that_a_reload_makes_it_one_of_many_and_of_few_again() {
     let few = lease_config(&["b", "c"], "", "");
     let mut many = few.clone();
     let other = |at| crate::config::Resource { name: alloc::format!("other{at}"), ..few.resources[0].clone() };
     many.resources.extend((0..40).map(other));
-    let mut bench = DaemonBench::without_record(few.clone());
-    bench.set_role(Role::Primary);
-    for (config, told) in [(few.clone(), None), (many.clone(), Some(true)), (many, None), (few, Some(false))] {
-        bench.take();
+    let mut bench = of(Role::Primary, "", "");
+    for (config, in_reach) in [(few.clone(), 2), (many.clone(), 3), (many, 3), (few, 2)] {
         bench.reload(config);
-        assert_eq!(bench.orders(), Vec::from_iter(told.map(Order::OneOfMany)));
+        bench.on("c", |c| c.is_mute = true);
+        bench.others.turns_away = Some(crate::daemon::Loss::Failed("no answer".to_string()));
+        bench.wait(ms(3_500));
+        assert_eq!(bench.detail().in_reach, Some(in_reach));
+        bench.on("c", |c| c.is_mute = false);
+        bench.others.turns_away = None;
+        bench.wait(ms(2_500));
     }
 }
 
@@ -259,18 +237,13 @@ fn a_node_that_the_file_makes_a_witness_is_one_and_so_the_other_way_round() {
 
 #[test]
 fn the_worker_gets_the_verdict_of_the_voter_here_when_it_is_on_disk() {
-    let mut bench = of(Role::Primary, "", "");
-    let id = bench.worker();
-    bench.give(crate::daemon::Input::Worker(id, Finding::Ask(DaemonBench::ask_of("a", Kind::Vote, 3))));
-    assert!(bench.orders().is_empty());
-    let (record, _) = bench.records().pop().unwrap();
-    bench.recorded(record, Ok(()));
-    assert!(
-        matches!(&bench.orders()[..], [Order::Verdict(verdict)] if verdict.refused.is_none() && verdict.round == 3)
-    );
-    bench.take();
-    let free = Release { node: "a".to_string(), epoch: 3, successor: None, reserve: s(2), was_held: true };
-    bench.give(crate::daemon::Input::Worker(id, Finding::Release(free)));
+    let mut bench = DaemonBench::with_lease("", "").without("c");
+    bench.disk_is_slow = true;
+    bench.set_role(Role::Primary);
+    assert!(bench.stands() && !bench.runs());
+    bench.records().into_iter().for_each(|(id, _)| bench.recorded(id, Ok(())));
+    assert!(bench.runs());
+    bench.set_role(Role::Secondary);
     assert_eq!(bench.records().last().unwrap().1.hold, Duration::ZERO);
 }
 
@@ -333,9 +306,10 @@ fn every_word_in_every_role_and_stage_has_a_defined_result() {
                             found: Ok(None),
                         });
                     }
+                    bench.host.is_late = stage < 2;
                     bench.set_role(role);
-                    if stage > 1 && role != Role::Init {
-                        bench.reports(State::Run, Some(held(&bench)));
+                    if stage > 1 {
+                        bench.wait(s(5));
                     }
                     if stage > 2 && role != Role::Init {
                         bench.set_role(Role::Init);
@@ -360,13 +334,14 @@ fn a_primary_that_the_file_makes_a_witness_asks_to_be_moved_also_after_a_restart
     reloaded.reload(config());
     assert!(reloaded.told().iter().any(|event| event.to_string().contains("Stays here until hastmonctl switchover")));
     let mut restarted = of(Role::Primary, "", "");
-    let waiting = waiting(restarted.now + s(3), "/r", false);
-    let found = Found { waiting: [(RESOURCE.to_string(), waiting)].into(), ..Found::default() };
-    (restarted.daemon, restarted.actions) = Daemon::with_found(restarted.now, config(), PeerProtocol::Lease, 1, found);
+    restarted.restart(config(), Found::default());
+    restarted.finds_vote("a", 1, s(4), false);
     for mut bench in [reloaded, restarted] {
-        let troubles = crate::told::status::detail(bench.now, &bench.daemon.resources()[0], None).troubles;
+        let troubles = bench.detail().troubles;
         assert!(troubles.iter().any(|trouble| trouble.text.contains("keeps it until it is moved")), "{troubles:?}");
-        bench.worker_exits(WorkerExit::Farewell(Farewell::HandedOver("b".to_string())));
+        bench.control(&crate::wire::request::Request::Switchover { resource: RESOURCE.to_string(), to: None });
+        bench.worker_ends();
+        bench.peer("b", Role::Primary, 100, State::Run);
         assert_eq!(bench.role(), Role::Watchdog);
     }
 }

@@ -2,13 +2,10 @@
 
 use super::*;
 use crate::daemon::Input;
-use crate::event::GiveUp;
 use crate::fitness::Unfit;
 use crate::lease::Kind;
 use crate::lease::Release;
-use crate::tenure::Farewell;
-use crate::tenure::LeaseReport;
-use crate::tenure::Order;
+use crate::testing::supervised::of;
 use crate::testing::{DaemonBench, RESOURCE, ms, s};
 use crate::time::Duration;
 use crate::timing;
@@ -18,28 +15,6 @@ use crate::wire::peer::Said;
 use crate::wire::request::Request;
 use alloc::string::ToString;
 use alloc::vec::Vec;
-
-fn lease(bench: &DaemonBench) -> LeaseReport {
-    let holds = bench.role() == Role::Primary;
-    LeaseReport {
-        epoch: holds.then_some(1),
-        until: holds.then(|| bench.now + s(3)),
-        in_reach: 3,
-        votes: 3,
-        voters: 3,
-        ..LeaseReport::default()
-    }
-}
-
-fn of(role: Role, here: &str, inside: &str) -> DaemonBench {
-    let mut bench = DaemonBench::with_lease(here, inside);
-    bench.set_role(role);
-    bench.worker_begins();
-    let lease = lease(&bench);
-    bench.reports(if role == Role::Primary { State::Run } else { State::Stopped }, Some(lease));
-    bench.take();
-    bench
-}
 
 /// A primary `b` that renews its lease here.
 fn holder(bench: &mut DaemonBench) -> ConnId {
@@ -55,14 +30,11 @@ fn holder(bench: &mut DaemonBench) -> ConnId {
 #[test]
 fn a_node_that_a_primary_has_missed_for_ten_minutes_is_told_of_once_until_it_is_back() {
     let mut bench = of(Role::Primary, "", "");
-    let told_in = |bench: &mut DaemonBench, minutes: u64, missing: &[&str]| {
+    let told_in = |bench: &mut DaemonBench, minutes: u64, missing: &str| {
         bench.take();
-        for _ in 0..minutes * 60 {
-            let missing = missing.iter().map(|node| (node.to_string(), "no answer".to_string())).collect();
-            let lease = LeaseReport { in_reach: 2, missing, ..lease(bench) };
-            bench.reports(State::Run, Some(lease));
-            bench.wait(s(1));
-        }
+        bench.on("c", |c| c.away = None);
+        bench.lose(missing, "no answer");
+        bench.wait(s(minutes * 60));
         let told = bench.told();
         let missed = told.iter().filter_map(|event| match event {
             Event::NodeMissed { node, is_last, .. } => Some((node.clone(), *is_last, event.is_for_notify())),
@@ -70,44 +42,42 @@ fn a_node_that_a_primary_has_missed_for_ten_minutes_is_told_of_once_until_it_is_
         });
         missed.collect::<alloc::vec::Vec<_>>()
     };
-    assert_eq!(told_in(&mut bench, 9, &["c"]), []);
-    assert_eq!(told_in(&mut bench, 2, &["c"]), [("c".to_string(), true, true)]);
-    assert_eq!(told_in(&mut bench, 60, &["c"]), []);
-    assert_eq!(told_in(&mut bench, 1, &[]), []);
-    assert_eq!(told_in(&mut bench, 11, &["c"]).len(), 1);
+    assert_eq!(told_in(&mut bench, 9, "c"), []);
+    assert_eq!(told_in(&mut bench, 2, "c"), [("c".to_string(), true, true)]);
+    assert_eq!(told_in(&mut bench, 60, "c"), []);
+    assert_eq!(told_in(&mut bench, 1, ""), []);
+    assert_eq!(told_in(&mut bench, 11, "c").len(), 1);
 }
 
 #[test]
 fn who_has_given_up_tries_again_at_once_when_it_is_the_last_that_could_run_it() {
     for other_lives in [true, false] {
         let mut bench = of(Role::Primary, "", "");
-        bench.worker_exits(WorkerExit::Farewell(Farewell::GaveUp(GiveUp::StartsFailed(5))));
-        bench.worker_begins();
-        let lease = lease(&bench);
-        bench.reports(State::Stopped, Some(lease));
+        bench.gives_up();
         holder(&mut bench);
         let c = other_lives.then(|| bench.peer("c", Role::Secondary, 100, State::Stopped));
         for seq in 2..12 {
             c.into_iter().for_each(|c| bench.beat(c, seq, State::Stopped, None));
             bench.wait(s(1));
         }
-        assert_eq!(bench.is_told_to_stand(), !other_lives, "complaint_interval, 60 s, is not over");
+        assert_eq!(bench.stands(), !other_lives, "complaint_interval, 60 s, is not over");
     }
 }
 
 #[test]
 fn a_secondary_stands_when_no_primary_is_heard_and_its_own_vote_is_free() {
     let mut bench = of(Role::Secondary, "", "");
+    bench.on("b c", |other| other.refuses = Some(crate::lease::Refusal::NotRecorded));
     holder(&mut bench);
     // (3 s + 1 s) x 1.01, by this clock.
     bench.wait(ms(4_039));
-    assert!(!bench.is_told_to_stand());
+    assert!(!bench.stands());
     bench.wait(ms(1));
-    assert!(bench.is_told_to_stand());
-    bench.take();
-    bench.wait(s(3));
-    let told = bench.orders().iter().filter(|order| matches!(order, Order::Stand { .. })).count();
-    assert_eq!(told, 3, "again at each heartbeat");
+    assert!(bench.stands());
+    for _ in 0..10 {
+        bench.take();
+        assert!(bench.within(s(2), DaemonBench::stands), "again and again");
+    }
 }
 
 #[test]
@@ -118,17 +88,17 @@ fn who_hears_a_primary_or_has_to_be_told_by_an_operator_does_not_stand() {
         bench.wait(s(1));
         bench.beat(b, seq, State::Run, Some(DaemonBench::ask_of("b", Kind::Renew, 1)));
     }
-    assert!(!bench.is_told_to_stand());
+    assert!(!bench.stands());
     let mut bench = of(Role::Secondary, "", "auto_takeover off");
     let b = holder(&mut bench);
     bench.wait(s(30));
     let was_held = |successor| Release { node: "b".to_string(), epoch: 1, successor, reserve: s(2), was_held: true };
     bench.said(b, &Said::Release(was_held(None)));
     bench.wait(s(30));
-    assert!(!bench.is_told_to_stand());
+    assert!(!bench.stands());
     let b = bench.peer("b", Role::Primary, 100, State::Run);
     bench.said(b, &Said::Release(was_held(Some("a".to_string()))));
-    assert!(bench.is_told_to_stand(), "the operator of a switchover wants it here");
+    assert!(bench.stands(), "the operator of a switchover wants it here");
 }
 
 #[test]
@@ -141,62 +111,51 @@ fn a_lease_that_is_given_back_is_taken_at_once_and_one_for_another_node_when_tha
         bench.said(b, &Said::Release(release));
         if !stands_after.is_zero() {
             bench.wait(stands_after - ms(1));
-            assert!(!bench.is_told_to_stand());
+            assert!(!bench.stands());
             bench.wait(ms(1));
         }
-        assert!(bench.is_told_to_stand());
+        assert!(bench.stands());
     }
 }
 
 /// On a node with a thousand resources that takes a minute.
 #[test]
 fn a_secondary_whose_worker_is_late_first_hears_what_the_others_say() {
-    let mut bench = DaemonBench::with_lease("", "");
+    let mut bench = DaemonBench::with_lease("", "").late();
     bench.set_role(Role::Secondary);
     bench.wait(s(40));
-    bench.worker_begins();
-    let lease = lease(&bench);
-    bench.reports(State::Stopped, Some(lease));
+    bench.begins();
     bench.wait(ms(2_999));
-    assert!(!bench.is_told_to_stand());
+    assert!(!bench.stands());
     bench.wait(ms(1));
-    assert!(bench.is_told_to_stand());
+    assert!(bench.stands());
 }
 
 /// At a start of all nodes; for as long as a complaint counts.
 #[test]
 fn what_another_node_is_about_to_start_is_left_to_it_for_a_while() {
     let mut bench = of(Role::Secondary, "", "complaint_interval 20");
-    let awaited = LeaseReport { turn_awaited: true, ..lease(&bench) };
-    bench.reports(State::Stopped, Some(awaited.clone()));
+    bench.on("b", |b| b.awaits.push(RESOURCE));
     bench.wait(ms(19_999));
-    assert!(!bench.is_told_to_stand());
+    assert!(!bench.stands());
     bench.wait(ms(1));
-    assert!(bench.is_told_to_stand());
+    assert!(bench.stands());
     // Its turn has come: it is about to be primary.
     let mut bench = of(Role::Secondary, "", "complaint_interval 20");
-    bench.reports(State::Stopped, Some(awaited.clone()));
+    bench.on("b", |b| b.awaits.push(RESOURCE));
     bench.wait(s(10));
-    let lease = lease(&bench);
-    bench.reports(State::Stopped, Some(lease));
+    bench.on("b", |b| b.awaits.clear());
     let longest = timing::turn_to_win(bench.daemon.resources()[0].settings());
     bench.wait(longest - ms(1));
-    assert!(!bench.is_told_to_stand());
+    assert!(!bench.stands());
     bench.wait(ms(1));
-    assert!(bench.is_told_to_stand());
+    assert!(bench.stands());
     // After the loss of a primary whoever has its turn first takes over.
     let mut bench = of(Role::Secondary, "", "complaint_interval 20");
     holder(&mut bench);
-    bench.reports(State::Stopped, Some(awaited));
+    bench.on("b", |b| b.awaits.push(RESOURCE));
     bench.wait(s(5));
-    assert!(bench.is_told_to_stand());
-}
-
-fn successor(bench: &DaemonBench) -> Option<String> {
-    bench.orders().into_iter().find_map(|order| match order {
-        Order::End { successor, .. } => successor,
-        _ => None,
-    })
+    assert!(bench.stands());
 }
 
 #[test]
@@ -205,17 +164,22 @@ fn a_holder_hands_over_to_a_better_primary_that_asks_and_to_no_other() {
     let c = bench.peer("c", Role::Primary, 60, State::Stopped);
     bench.said(c, &Said::Outranks);
     let b = bench.peer("b", Role::Primary, 50, State::Stopped);
-    assert_eq!((bench.role(), successor(&bench)), (Role::Primary, None), "a beat is not enough");
+    assert_eq!((bench.role(), bench.successor()), (Role::Primary, None), "a beat is not enough");
     bench.said(b, &Said::Outranks);
-    assert_eq!((bench.role(), successor(&bench).as_deref()), (Role::Secondary, Some("b")));
+    assert_eq!((bench.role(), bench.successor()), (Role::Secondary, Some("b")));
 }
 
 #[test]
 fn a_primary_without_the_lease_has_none_to_hand_over() {
     for is_forced in [false, true] {
-        let mut bench = of(Role::Primary, "priority 50", "");
-        let without = LeaseReport { epoch: None, until: None, is_forced, ..lease(&bench) };
-        bench.reports(if is_forced { State::Run } else { State::Stopped }, Some(without));
+        let mut bench = DaemonBench::with_lease("priority 50", "");
+        bench.on("b c", |other| other.refuses = Some(crate::lease::Refusal::NotRecorded));
+        bench.control(&Request::SetRole {
+            role: Role::Primary,
+            resources: Vec::from([RESOURCE.to_string()]),
+            force: is_forced,
+        });
+        assert_eq!(bench.runs(), is_forced);
         let b = bench.peer("b", Role::Primary, 1, State::Stopped);
         bench.said(b, &Said::Outranks);
         assert_eq!(bench.role(), Role::Primary, "forced: {is_forced}");
@@ -226,12 +190,11 @@ fn a_primary_without_the_lease_has_none_to_hand_over() {
 fn nothing_is_handed_over_while_no_other_node_could_win_the_lease() {
     let mut bench = of(Role::Primary, "priority 50", "");
     let full = Unfit { vote: Some("it cannot write its vote to disk".to_string()), ..Unfit::default() };
-    let one_less = LeaseReport { unfit: Vec::from([("c".to_string(), full)]), ..lease(&bench) };
-    bench.reports(State::Run, Some(one_less));
+    bench.on("c", |c| c.says.unfit = full.clone());
     let hands_over = |bench: &mut DaemonBench| {
         bench.take();
         let conn = bench.control(&Request::Switchover { resource: RESOURCE.to_string(), to: None });
-        let is_asked = bench.orders().iter().any(|order| matches!(order, Order::HandOver(_)));
+        let is_asked = bench.successor().is_some();
         (is_asked, bench.reply_to(conn).map(|(reply, _)| alloc::format!("{reply:?}")).unwrap_or_default())
     };
     // Its own vote is one of the two that are left.
@@ -258,15 +221,14 @@ fn an_older_node_gets_the_lease_by_its_beat_once_until_it_has_held_it() {
         bench.worker_ends();
         bench.set_role(Role::Primary);
         bench.worker_ends();
-        let lease = lease(bench);
-        bench.reports(State::Run, Some(lease));
+        assert!(bench.within(s(10), DaemonBench::runs));
         bench.take();
     };
     let mut bench = of(Role::Primary, "", "");
     older(&mut bench, State::Run);
     assert_eq!(bench.role(), Role::Primary, "it believes that it holds a lease itself");
     older(&mut bench, State::Stopped);
-    assert_eq!((bench.role(), successor(&bench).as_deref()), (Role::Secondary, Some("b")));
+    assert_eq!((bench.role(), bench.successor()), (Role::Secondary, Some("b")));
     again(&mut bench);
     older(&mut bench, State::Stopped);
     assert_eq!(bench.role(), Role::Primary);
@@ -290,20 +252,20 @@ fn an_older_node_whose_file_differs_gets_nothing() {
 
 #[test]
 fn a_node_that_has_lost_its_primary_and_cannot_take_over_says_so_once() {
-    let told = |in_reach: u32, span| {
+    let told = |away, span| {
         let mut bench = of(Role::Secondary, "", "");
         holder(&mut bench);
-        bench.reports(State::Stopped, Some(LeaseReport { in_reach, ..lease(&bench) }));
+        bench.lose(away, "no answer");
         bench.wait(span);
         let told = |event: &&Event| matches!(event, Event::CannotTakeOver { of: 3, .. }) && event.is_for_notify();
         bench.told().iter().filter(told).count()
     };
-    assert_eq!(told(1, s(60)), 1);
-    assert_eq!(told(2, s(60)), 0, "it takes over");
-    assert_eq!(told(1, ms(4_900)), 0, "it may be in reach again in a moment");
+    assert_eq!(told("b c", s(60)), 1);
+    assert_eq!(told("b", s(60)), 0, "it takes over");
+    assert_eq!(told("b c", ms(4_900)), 0, "it may be in reach again in a moment");
     // At the start of a cluster nothing has been lost.
     let mut bench = of(Role::Secondary, "", "");
-    bench.reports(State::Stopped, Some(LeaseReport { in_reach: 1, ..lease(&bench) }));
+    bench.lose("b c", "no answer");
     bench.wait(s(60));
     assert!(!bench.told().iter().any(|event| matches!(event, Event::CannotTakeOver { .. })));
 }
@@ -313,27 +275,31 @@ fn a_node_that_has_lost_its_primary_and_cannot_take_over_says_so_once() {
 fn a_primary_that_is_heard_by_its_answers_alone_is_left_alone() {
     let mut bench = of(Role::Secondary, "", "");
     let hear = |bench: &mut DaemonBench| {
-        let others = crate::fence::Testimony::of_primary(bench.now);
-        let lease = LeaseReport { others, ..lease(bench) };
-        bench.reports(State::Stopped, Some(lease));
+        bench.on("b", |b| b.is(Role::Primary, State::Run));
+        bench.on("b", |b| b.is(Role::Secondary, State::Stopped));
     };
     for _ in 0..20 {
         bench.wait(s(1));
         hear(&mut bench);
     }
-    assert!(!bench.is_told_to_stand());
+    assert!(!bench.stands());
     bench.wait(ms(2_999));
-    assert!(!bench.is_told_to_stand());
+    assert!(!bench.stands());
     bench.wait(ms(1));
-    assert!(bench.is_told_to_stand());
+    assert!(bench.stands());
     // An answer from before it gave the lease back comes late.
     let mut bench = of(Role::Secondary, "", "");
+    bench.lose("c", "no answer");
+    bench.on("b", |b| b.refuses = Some(crate::lease::Refusal::NotRecorded));
     let b = holder(&mut bench);
     let release = Release { node: "b".to_string(), epoch: 1, successor: None, reserve: s(2), was_held: true };
     bench.said(b, &Said::Release(release));
-    bench.wait(ms(900));
+    bench.wait(ms(500));
     hear(&mut bench);
     bench.take();
-    bench.wait(ms(2_100));
-    assert!(bench.is_told_to_stand(), "the silence began with the last beat");
+    bench.wait(ms(2_500));
+    assert!(
+        matches!(bench.daemon.resources()[0].wish(bench.now), Wish::Stands),
+        "the silence began with the last beat"
+    );
 }

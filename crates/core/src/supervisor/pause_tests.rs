@@ -1,19 +1,17 @@
 //! The main daemon of node `a` while a resource is paused.
 
 use crate::config::Config;
-use crate::daemon::{Action, ConnId, Daemon, Input, PeerProtocol};
+use crate::daemon::{Action, ConnId, Input};
 use crate::event::Event;
+use crate::hooks::Hook;
 use crate::lease::record::Record;
 use crate::lease::{FOR_EVER, Voters};
 use crate::pause::{Pause, PauseRecord, Paused};
 use crate::succession::Found;
 use crate::supervisor::WorkerExit;
-use crate::tenure::finding::Finding;
-use crate::tenure::{LeaseReport, Order};
 use crate::testing::lease::lease_config;
-use crate::testing::lease::waiting;
 use crate::testing::{DaemonBench, RESOURCE, ms, s};
-use crate::time::{Duration, Instant};
+use crate::time::Duration;
 use crate::types::{Role, State};
 use crate::wire::peer::Said;
 use crate::wire::reply::{Entry, PauseReply, Reply, RoleReply, SwitchoverReply};
@@ -21,29 +19,8 @@ use crate::wire::request::Request;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
-fn lease(kept: u32, runs_until: Option<Instant>) -> LeaseReport {
-    LeaseReport {
-        epoch: Some(1),
-        until: runs_until,
-        in_reach: 3,
-        votes: 3,
-        voters: 3,
-        highest: 1,
-        runs_until,
-        kept,
-        pause: 1,
-        know: Vec::from(["b", "c"].map(String::from)),
-        ..LeaseReport::default()
-    }
-}
-
 fn primary() -> DaemonBench {
-    let mut bench = DaemonBench::with_lease("", "");
-    bench.set_role(Role::Primary);
-    let until = Some(bench.now + s(3));
-    bench.reports(State::Run, Some(lease(0, until)));
-    bench.take();
-    bench
+    DaemonBench::with_lease("", "").in_role(Role::Primary)
 }
 
 fn pause(bench: &mut DaemonBench, span: Option<Duration>) -> ConnId {
@@ -63,7 +40,7 @@ fn a_resource_that_has_left_the_configuration_comes_back_without_its_pause() {
     config.resources[0].name = "other".to_string();
     let id = bench.worker();
     bench.reload(config);
-    bench.give(Input::WorkerExited(id, WorkerExit::Farewell(crate::tenure::Farewell::AsOrdered)));
+    bench.ends(id);
     let (_, last) = written(&bench).pop().unwrap();
     assert_eq!((last.pause, last.role, last.kept), (Pause::default(), Role::Init, false));
 }
@@ -72,11 +49,11 @@ fn a_resource_that_has_left_the_configuration_comes_back_without_its_pause() {
 fn who_knows_of_a_pause_does_not_know_of_its_end_by_that() {
     let mut bench = primary();
     pause(&mut bench, None);
-    bench.reports(State::Run, Some(lease(3, Some(FOR_EVER))));
+    bench.wait(s(1));
     let conn = resume(&mut bench);
     on_disk(&mut bench);
     assert_eq!(answer(&bench, conn), None);
-    bench.reports(State::Run, Some(LeaseReport { pause: 2, ..lease(0, Some(bench.now + s(3))) }));
+    bench.wait(s(1));
     assert_eq!(answer(&bench, conn), Some(Ok("r is no longer paused on a b c".to_string())));
 }
 
@@ -104,16 +81,8 @@ fn pause_of(version: u64, node: &str, is_paused: bool, left: Option<Duration>) -
 }
 
 fn started(config: Config, found: PauseRecord) -> DaemonBench {
-    let mut bench = DaemonBench::without_record(config.clone());
-    let now = bench.now;
-    let (daemon, actions) = Daemon::with_found(
-        now,
-        config,
-        PeerProtocol::Lease,
-        1,
-        Found { pauses: Vec::from([found]), ..Found::default() },
-    );
-    (bench.daemon, bench.actions) = (daemon, actions);
+    let mut bench = DaemonBench::with_lease("", "").running();
+    bench.restart(config, Found { pauses: Vec::from([found]), ..Found::default() });
     bench.give(Input::RecordFound { resource: RESOURCE.to_string(), found: Ok(None) });
     bench
 }
@@ -126,13 +95,10 @@ fn found(pause: Pause, role: Role, kept: bool) -> PauseRecord {
 fn the_operator_is_answered_when_it_is_on_disk_and_all_votes_are_kept() {
     let mut bench = primary();
     let conn = pause(&mut bench, None);
-    let order = bench.orders().pop();
-    assert!(
-        matches!(order, Some(Order::Pause(pause)) if pause.version == 1 && pause.node == "a" && pause.paused.is_some())
-    );
-    assert_eq!(on_disk(&mut bench).role, Role::Primary);
+    let PauseRecord { pause, role, .. } = on_disk(&mut bench);
+    assert_eq!((pause.version, &*pause.node, pause.paused.is_some(), role), (1, "a", true, Role::Primary));
     assert_eq!(answer(&bench, conn), None);
-    bench.reports(State::Run, Some(lease(3, Some(FOR_EVER))));
+    bench.wait(s(1));
     assert_eq!(answer(&bench, conn), None, "after a restart it must be known that the votes are kept");
     assert!(on_disk(&mut bench).kept);
     let text = answer(&bench, conn).unwrap().unwrap();
@@ -142,11 +108,9 @@ fn the_operator_is_answered_when_it_is_on_disk_and_all_votes_are_kept() {
 
 #[test]
 fn with_a_minority_of_kept_votes_the_operator_is_warned_in_the_end() {
-    let mut bench = primary();
+    let mut bench = DaemonBench::with_lease("", "lease 30").in_role(Role::Primary).without("b c");
     let conn = pause(&mut bench, None);
     on_disk(&mut bench);
-    let until = Some(bench.now + s(3));
-    bench.reports(State::Run, Some(LeaseReport { know: Vec::new(), ..lease(1, until) }));
     bench.wait(s(10));
     let text = answer(&bench, conn).unwrap().unwrap_err();
     for part in [
@@ -162,11 +126,7 @@ fn with_a_minority_of_kept_votes_the_operator_is_warned_in_the_end() {
 fn who_resumes_what_nobody_can_take_over_hears_what_to_do() {
     let mut bench = DaemonBench::with_lease("", "");
     bench.set_role(Role::Secondary);
-    let of = |pause, know: &[&str]| {
-        let know = know.iter().map(ToString::to_string).collect();
-        Some(LeaseReport { epoch: None, until: None, pause, know, ..lease(0, None) })
-    };
-    bench.reports(State::Stopped, of(0, &[]));
+    bench.lose("b", "no answer");
     let b = bench.peer("b", Role::Primary, 100, State::Run);
     pause(&mut bench, None);
     on_disk(&mut bench);
@@ -175,7 +135,6 @@ fn who_resumes_what_nobody_can_take_over_hears_what_to_do() {
     bench.give(Input::Gone { conn: b, why: None });
     let conn = resume(&mut bench);
     on_disk(&mut bench);
-    bench.reports(State::Stopped, of(2, &["c"]));
     bench.wait(s(10));
     let text = answer(&bench, conn).unwrap().unwrap();
     assert!(
@@ -205,7 +164,7 @@ fn while_it_is_paused_roles_and_switchovers_are_refused_and_the_pause_is_named()
     assert!(matches!(outcome, Reply::Entries(entries) if matches!(entries[0], Entry { outcome: Err(6), .. })));
     let forced = Request::SetRole { role: Role::Primary, resources: Vec::from([RESOURCE.to_string()]), force: true };
     bench.control(&forced);
-    assert!(!bench.orders().contains(&Order::Force));
+    assert!(!bench.told().contains(&Event::Forced));
     let conn = bench.control(&Request::Switchover { resource: RESOURCE.to_string(), to: None });
     let why = SwitchoverReply::decode(&bench.reply_to(conn).unwrap().0).unwrap().outcome.unwrap_err();
     assert!(why.contains("paused by root on a since") && why.contains("hastmonctl resume r first"), "{why}");
@@ -215,26 +174,26 @@ fn while_it_is_paused_roles_and_switchovers_are_refused_and_the_pause_is_named()
 #[test]
 fn what_a_primary_was_to_stop_before_the_pause_is_stopped_though_its_worker_is_killed() {
     for stops_for_a_role in [true, false] {
-        let mut bench = primary();
+        let mut bench = primary().hanging(Hook::Stop);
         if stops_for_a_role {
             bench.set_role(Role::Secondary);
         }
         pause(&mut bench, None);
         bench.worker_exits(WorkerExit::Signal(9));
+        bench.go_on();
         bench.wait(s(2));
         let (_, next) = bench.started().pop().unwrap();
         assert_eq!(next.role, if stops_for_a_role { Role::Secondary } else { Role::Primary });
-        assert_eq!(next.lease.unwrap().must_stop, stops_for_a_role);
+        assert_eq!(!bench.runs(), stops_for_a_role);
     }
 }
 
 /// A daemon starts, and finds that it was a secondary during a pause.
 fn paused_secondary_starts() -> DaemonBench {
     let config = lease_config(&["b", "c"], "", "");
-    let mut bench = DaemonBench::without_record(config.clone());
+    let mut bench = DaemonBench::with_lease("", "").running();
     let pauses = Vec::from([found(pause_of(3, "b", true, None), Role::Secondary, false)]);
-    (bench.daemon, bench.actions) =
-        Daemon::with_found(bench.now, config, PeerProtocol::Lease, 1, Found { pauses, ..Found::default() });
+    bench.restart(config, Found { pauses, ..Found::default() });
     bench
 }
 
@@ -245,15 +204,17 @@ fn a_secondary_that_cannot_read_what_it_has_voted_for_stops_what_it_finds_during
     for why in [NotFound::Unreadable, NotFound::Damaged] {
         let mut bench = paused_secondary_starts();
         bench.give(Input::RecordFound { resource: RESOURCE.to_string(), found: Err(why("bad disk".to_string())) });
-        assert!(bench.orders().contains(&Order::MustStop));
+        bench.wait(s(1));
+        assert!(!bench.runs());
     }
     let mut bench = paused_secondary_starts();
     for _ in 0..2 {
-        bench.take();
+        bench = bench.running();
         let found = Err(NotFound::Unreadable("bad disk".to_string()));
         bench.give(Input::RecordFound { resource: RESOURCE.to_string(), found });
+        bench.wait(s(1));
     }
-    assert!(!bench.orders().contains(&Order::MustStop));
+    assert!(bench.runs());
 }
 
 #[test]
@@ -262,16 +223,16 @@ fn a_secondary_stops_what_its_node_had_voted_for_before_daemon_and_worker_were_k
     for (holder, hold, kept, stops) in
         [("a", s(6), false, true), ("a", s(0), false, false), ("a", s(6), true, false), ("b", s(6), false, false)]
     {
-        let mut bench = paused_secondary_starts();
-        let voters = Voters::new(["a", "b", "c"].map(String::from));
-        let vote = Record { holder: holder.to_string(), epoch: 2, hold, voters, kept, kept_for: None };
-        bench.give(Input::RecordFound { resource: RESOURCE.to_string(), found: Ok(Some(vote)) });
-        assert_eq!(bench.orders().contains(&Order::MustStop), stops, "{holder} {hold:?} {kept}");
         // One that dies is followed by one that knows.
-        bench.worker_exits(WorkerExit::Signal(9));
-        bench.wait(s(2));
-        let (_, next) = bench.started().pop().unwrap();
-        assert_eq!(next.lease.unwrap().must_stop, stops);
+        for dies in [false, true] {
+            let mut bench = paused_secondary_starts();
+            bench.finds_vote(holder, 2, hold, kept);
+            if dies {
+                bench.worker_exits(WorkerExit::Signal(9));
+            }
+            bench.wait(s(2));
+            assert_eq!(!bench.runs(), stops, "{holder} {hold:?} {kept} {dies}");
+        }
     }
 }
 
@@ -289,15 +250,13 @@ fn what_is_being_switched_over_is_not_paused_before_it_runs_again() {
 fn silence_and_released_leases_lead_to_nothing_while_it_is_paused_and_to_a_takeover_after_it() {
     let mut bench = DaemonBench::with_lease("", "");
     bench.set_role(Role::Secondary);
-    bench.worker_begins();
-    bench.reports(State::Stopped, None);
     let c = bench.peer("c", Role::Watchdog, 100, State::Unknown);
     pause(&mut bench, None);
     bench.said(c, &Said::Complaint { released: true });
     bench.wait(s(100));
-    assert!(!bench.is_told_to_stand());
+    assert!(!bench.stands());
     resume(&mut bench);
-    assert!(bench.is_told_to_stand());
+    assert!(bench.stands());
 }
 
 #[test]
@@ -317,15 +276,19 @@ fn the_highest_version_holds_wherever_it_comes_from() {
         votes_kept: 0,
     };
     bench.said(b, &beat(2, pause_of(1, "A", false, None)));
-    assert!(bench.orders().is_empty(), "of one version that of the higher name holds");
+    assert!(bench.line("paused").is_some(), "of one version that of the higher name holds");
     assert_eq!(bench.heard(b)[0].pause.as_ref().unwrap().node, "a");
     bench.said(b, &beat(3, pause_of(2, "b", false, None)));
-    assert_eq!(bench.orders(), [Order::Pause(pause_of(2, "b", false, None))]);
+    bench.wait(s(1));
+    assert!(passes_on(&bench, &pause_of(2, "b", false, None)));
     assert!(bench.told().contains(&Event::Resumed { node: "b".to_string() }));
-    let id = bench.worker();
-    bench.give(Input::Worker(id, Finding::PauseHeard(pause_of(3, "c", true, None))));
+    bench.on("c", |c| c.says.pause = Some(pause_of(3, "c", true, None)));
     assert!(bench.told().iter().any(|event| matches!(event, Event::Paused(pause) if pause.node == "c")));
     assert_eq!(written(&bench).pop().unwrap().1.pause.version, 3);
+}
+
+fn passes_on(bench: &DaemonBench, known: &Pause) -> bool {
+    bench.others.sent.iter().any(|sent| matches!(&sent.said, Said::Beat { pause: Some(pause), .. } if pause == known))
 }
 
 #[test]
@@ -334,10 +297,12 @@ fn a_pause_for_a_time_ends_by_itself_and_one_that_lasts_is_told_of_every_day() {
     pause(&mut bench, Some(s(60)));
     bench.take();
     bench.wait(ms(59_999));
-    assert!(!bench.orders().iter().any(|order| matches!(order, Order::Pause(_))));
+    assert!(bench.line("paused").is_some());
     bench.wait(ms(1));
     assert!(bench.told().contains(&Event::PauseEnded));
-    assert!(bench.orders().contains(&Order::Pause(pause_of(2, "a", false, None))));
+    bench.wait(s(1));
+    assert!(passes_on(&bench, &pause_of(2, "a", false, None)));
+    let mut bench = DaemonBench::with_lease("", "");
     pause(&mut bench, None);
     bench.take();
     bench.wait(s(2 * 24 * 3600));
@@ -350,17 +315,19 @@ fn a_pause_for_a_time_ends_by_itself_and_one_that_lasts_is_told_of_every_day() {
 fn a_daemon_that_stops_while_it_is_paused_lets_its_workers_leave_things_as_they_are() {
     let mut bench = primary();
     pause(&mut bench, None);
+    bench.wait(s(1));
     bench.take();
     bench.give(Input::Stop);
-    assert!(matches!(bench.orders()[..], [Order::Leave { goes_on: true, .. }]));
+    assert!(bench.runs());
     bench.worker_ends();
     assert!(bench.exits());
     let mut bench = primary();
     pause(&mut bench, None);
+    bench.wait(s(1));
     resume(&mut bench);
     bench.take();
     bench.give(Input::Stop);
-    assert!(matches!(bench.orders()[..], [Order::Leave { goes_on: false, .. }]));
+    assert!(!bench.runs());
 }
 
 #[test]
@@ -369,9 +336,9 @@ fn a_daemon_that_starts_takes_up_the_role_that_a_paused_resource_had() {
     for (kept, keep_until) in [(true, Some(FOR_EVER)), (false, None)] {
         let bench = started(config(), found(pause_of(5, "c", true, None), Role::Primary, kept));
         assert_eq!(bench.role(), Role::Primary);
-        let part = bench.started()[0].1.lease.clone().unwrap();
-        assert_eq!((part.keep_until, part.pause), (keep_until, pause_of(5, "c", true, None)));
-        assert_eq!(bench.line("paused").unwrap(), "by root on c since 1970-01-01 00:00:00 UTC");
+        assert_eq!(bench.started()[0].1.first.permit.map(|permit| permit.until), keep_until);
+        assert!(passes_on(&bench, &pause_of(5, "c", true, None)));
+        assert!(bench.line("paused").unwrap().starts_with("by root on c since 1970-01-01 00:00:00 UTC; kept by "));
         assert_eq!(bench.lines()[0].0, "paused");
     }
     let bench = started(config(), found(pause_of(5, "c", false, None), Role::Primary, true));
@@ -393,13 +360,14 @@ fn that_a_majority_keeps_its_votes_is_on_disk_and_so_is_the_end_of_that() {
     let mut bench = primary();
     pause(&mut bench, None);
     assert!(!on_disk(&mut bench).kept);
-    bench.reports(State::Run, Some(lease(3, Some(FOR_EVER))));
+    bench.wait(s(1));
     assert!(on_disk(&mut bench).kept);
     bench.take();
-    bench.reports(State::Run, Some(lease(3, Some(FOR_EVER))));
+    bench.wait(s(1));
     assert!(written(&bench).is_empty());
-    let until = Some(bench.now + s(3));
-    bench.reports(State::Run, Some(lease(1, until)));
+    resume(&mut bench);
+    bench.wait(s(1));
+    pause(&mut bench, None);
     assert!(!on_disk(&mut bench).kept);
 }
 
@@ -407,14 +375,12 @@ fn that_a_majority_keeps_its_votes_is_on_disk_and_so_is_the_end_of_that() {
 fn a_worker_that_dies_while_votes_are_kept_is_followed_by_one_that_knows_it() {
     let mut bench = primary();
     pause(&mut bench, None);
-    bench.reports(State::Run, Some(lease(3, Some(FOR_EVER))));
     bench.wait(s(1));
     bench.take();
     bench.worker_exits(crate::supervisor::WorkerExit::Signal(9));
     bench.wait(s(1));
-    let part = bench.started()[0].1.lease.clone().unwrap();
-    assert_eq!(part.keep_until, Some(FOR_EVER));
-    assert!(part.pause.paused.is_some());
+    assert_eq!(bench.started()[0].1.first.permit.unwrap().until, FOR_EVER);
+    assert!(bench.detail().is_kept && bench.calls(Hook::Stop) == 0);
 }
 
 #[test]
@@ -438,24 +404,17 @@ fn nobody_on_the_network_pauses_anything() {
 fn the_next_worker_knows_who_is_off_and_which_nodes_counted_there() {
     for nodes in [&["a", "b"][..], &["a", "b", "c"]] {
         let mut bench = DaemonBench::without_record(lease_config(&["b"], "", ""));
-        bench.give(Input::RecordFound { resource: RESOURCE.to_string(), found: Ok(None) });
-        bench.set_role(Role::Secondary);
-        bench.worker_begins();
-        let b = bench.peer("b", Role::Primary, 100, State::Run);
-        bench.beat(b, 2, State::Run, Some(DaemonBench::ask_of("b", crate::lease::Kind::Vote, 1)));
+        bench.finds_vote("", 0, s(0), false);
         let theirs = Voters::new(nodes.iter().copied().map(String::from)).digest();
-        let counts = crate::testing::lease::counts_of_b(Some(theirs));
-        bench.reports(State::Stopped, Some(LeaseReport { counts, in_reach: 2, voters: 2, ..LeaseReport::default() }));
+        bench.on("b", |b| (b.says.voters, b.says.in_force) = (theirs, theirs));
+        bench.set_role(Role::Secondary);
+        let b = bench.peer("b", Role::Primary, 100, State::Run);
+        bench.worker_exits(WorkerExit::Signal(9));
+        bench.lose("b", "no answer");
         bench.said(b, &crate::wire::peer::Said::Fenced { node: "b".to_string(), epoch: 1 });
         bench.give(Input::Gone { conn: b, why: None });
-        bench.take();
-        bench.worker_exits(WorkerExit::Signal(9));
-        bench.wait(s(2));
-        let part = bench.started().pop().unwrap().1.lease.unwrap();
-        assert_eq!(
-            (part.unasked.as_ref().map(crate::lease::Unasked::node), part.counts.agrees("b", theirs)),
-            (Some("b"), Some(true))
-        );
+        bench.wait(s(10));
+        assert_eq!(bench.role() == Role::Primary, nodes.len() == 2, "{nodes:?}");
     }
 }
 
@@ -464,28 +423,26 @@ fn one_of_two_says_that_it_has_left_unless_a_third_node_still_counts() {
     for (nodes, says_so) in [(&["a", "b"][..], true), (&["a", "b", "c"], false)] {
         let mut bench = DaemonBench::without_record(lease_config(&["b"], "", ""));
         let voters = Voters::new(nodes.iter().copied().map(String::from));
+        bench.on("b", |b| (b.says.voters, b.says.in_force) = (voters.digest(), voters.digest()));
         let vote = Record { holder: "c".to_string(), epoch: 2, hold: s(0), voters, kept: false, kept_for: None };
         bench.give(Input::RecordFound { resource: RESOURCE.to_string(), found: Ok(Some(vote)) });
         bench.set_role(Role::Secondary);
-        bench.worker_begins();
         bench.take();
         bench.give(Input::Stop);
-        assert_eq!(bench.orders().contains(&Order::LastWord { highest: 2 }), says_so, "{nodes:?}");
+        assert_eq!(bench.has_said(&Said::Fenced { node: "a".to_string(), epoch: 2 }), says_so, "{nodes:?}");
     }
 }
 
 #[test]
 fn what_an_operator_has_forced_runs_on_under_the_next_daemon() {
-    for is_forced in [false, true] {
-        let config = lease_config(&["b", "c"], "", "");
-        let mut bench = DaemonBench::without_record(config.clone());
-        let waiting = waiting(bench.now + s(3), "/r", is_forced);
-        let found = Found { waiting: [(RESOURCE.to_string(), waiting)].into(), ..Found::default() };
-        (bench.daemon, bench.actions) = Daemon::with_found(bench.now, config, PeerProtocol::Lease, 1, found);
-        let voters = Voters::new(["a", "b", "c"].map(String::from));
-        let vote = Record { holder: "a".to_string(), epoch: 2, hold: s(3), voters, kept: false, kept_for: None };
-        bench.give(Input::RecordFound { resource: RESOURCE.to_string(), found: Ok(Some(vote)) });
-        assert!(!bench.orders().contains(&Order::MustStop), "forced: {is_forced}");
+    for force in [false, true] {
+        let mut bench = DaemonBench::with_lease("", "").without(if force { "b c" } else { "" });
+        bench.control(&Request::SetRole { role: Role::Primary, resources: Vec::from([RESOURCE.to_string()]), force });
+        bench.wait(s(2));
+        bench.restart(lease_config(&["b", "c"], "", ""), Found::default());
+        bench.finds_vote("a", 1, s(4), false);
+        bench.wait(s(20));
+        assert_eq!((bench.runs(), bench.calls(Hook::Stop), bench.detail().is_forced), (true, 0, force));
     }
 }
 
@@ -493,15 +450,11 @@ fn what_an_operator_has_forced_runs_on_under_the_next_daemon() {
 #[test]
 fn a_script_that_was_changed_while_there_was_no_daemon_is_told_as_the_reason_of_the_restart() {
     for (program, is_told) in [("/r", false), ("/old", true)] {
-        let until = Instant::from_nanos(0) + s(3600);
-        let waiting = waiting(until, program, false);
-        let found = Found { waiting: [(RESOURCE.to_string(), waiting)].into(), ..Found::default() };
-        let config = lease_config(&["b", "c"], "", "exec /r");
-        let (daemon, actions) = Daemon::with_found(Instant::from_nanos(0), config, PeerProtocol::Lease, 1, found);
-        assert_eq!(daemon.resources()[0].role(), Role::Primary);
+        let mut bench = DaemonBench::with_lease("", &alloc::format!("exec {program}")).in_role(Role::Primary);
+        bench.restart(with_script("/r"), Found::default());
+        assert_eq!(bench.role(), Role::Primary);
         let changed = Event::Reconfigured { restart: true, after_pause: false };
-        let tells = actions.iter().any(|action| matches!(action, Action::Event(_, event) if *event == changed));
-        assert_eq!(tells, is_told, "{program}: {actions:?}");
+        assert_eq!(bench.told().contains(&changed), is_told, "{program}");
     }
 }
 
@@ -510,61 +463,56 @@ fn with_script(exec: &str) -> Config {
 }
 
 /// What a worker is told to run.
-fn program(bench: &DaemonBench) -> Option<String> {
-    let of_order = bench.orders().into_iter().find_map(|order| match order {
-        Order::Reconfigure(settings) => Some(settings.exec.to_string()),
-        _ => None,
-    });
-    of_order.or_else(|| bench.started().first().map(|(_, assignment)| assignment.resource.exec.to_string()))
+fn program(bench: &DaemonBench) -> String {
+    bench.guardian().resource().exec.to_string()
 }
 
 #[test]
 fn what_is_paused_keeps_its_script_and_gets_the_new_one_when_that_is_over() {
-    let mut bench = DaemonBench::without_record(with_script("/old"));
+    let mut bench = DaemonBench::with_lease("", "exec /old");
     bench.set_role(Role::Primary);
     pause(&mut bench, None);
-    bench.reports(State::Run, Some(lease(3, Some(FOR_EVER))));
+    bench.wait(s(1));
     assert_eq!(on_disk(&mut bench).runs.unwrap().exec, "/old".into());
     bench.take();
     bench.reload(with_script("/new"));
     assert!(bench.told().contains(&Event::Reconfigured { restart: false, after_pause: true }));
-    assert_eq!(program(&bench).unwrap(), "/old");
+    assert_eq!(program(&bench), "/old");
     // A worker that dies meanwhile is followed by one that finds what runs.
     bench.take();
     bench.worker_exits(WorkerExit::Signal(9));
     bench.wait(s(1));
-    assert_eq!(program(&bench).unwrap(), "/old");
-    bench.reports(State::Run, Some(lease(3, Some(FOR_EVER))));
+    assert_eq!(program(&bench), "/old");
+    bench.wait(s(1));
     bench.take();
     resume(&mut bench);
-    let is_end = |order: &Order| matches!(order, Order::End { successor: Some(to), .. } if to == "a");
-    assert!(bench.orders().iter().any(is_end), "{:?}", bench.orders());
-    bench.take();
+    assert!(!bench.runs() && bench.released().is_none_or(|_| bench.successor() == Some("a")), "the votes stay here");
     bench.worker_ends();
-    assert_eq!(program(&bench).unwrap(), "/new");
+    assert_eq!(program(&bench), "/new");
 }
 
 #[test]
 fn a_script_that_was_changed_and_back_again_while_it_was_paused_costs_nothing() {
-    let mut bench = DaemonBench::without_record(with_script("/old"));
+    let mut bench = DaemonBench::with_lease("", "exec /old");
     bench.set_role(Role::Primary);
     pause(&mut bench, None);
     bench.reload(with_script("/new"));
     bench.reload(with_script("/old"));
     bench.take();
     resume(&mut bench);
-    assert!(matches!(bench.orders()[..], [Order::Pause(_)]), "{:?}", bench.orders());
+    bench.wait(s(5));
+    assert!(bench.runs() && bench.calls(Hook::Stop) == 0);
 }
 
 #[test]
 fn a_script_that_was_changed_while_there_was_no_daemon_waits_for_the_end_of_the_pause_too() {
     let record = PauseRecord { runs: Some("/old".into()), ..found(pause_of(5, "a", true, None), Role::Primary, true) };
     let mut bench = started(with_script("/new"), record);
-    assert_eq!(program(&bench).unwrap(), "/old");
+    assert_eq!(program(&bench), "/old");
     bench.take();
     resume(&mut bench);
     bench.worker_ends();
-    assert_eq!(program(&bench).unwrap(), "/new");
+    assert_eq!(program(&bench), "/new");
 }
 
 #[test]
@@ -575,12 +523,11 @@ fn what_has_left_the_configuration_while_it_was_paused_without_a_daemon_is_stopp
         ..found(pause_of(5, "a", true, None), Role::Primary, true)
     };
     let mut bench = started(with_script("/new"), old(Some("/old".into())));
-    let (id, assignment) = bench.started().into_iter().find(|(_, it)| it.resource.name == "old").unwrap();
-    assert_eq!(assignment.resource.exec.to_string(), "/old");
-    let is_end = |action: &Action| matches!(action, Action::Order { id: to, order: Order::Leave { .. } } if *to == id);
-    assert!(bench.actions.iter().any(is_end), "{:?}", bench.actions);
+    let (id, charge) = bench.started().into_iter().find(|(_, it)| it.resource.name == "old").unwrap();
+    assert_eq!(charge.resource.exec.to_string(), "/old");
+    assert!(bench.calls(Hook::Stop) > 0);
     bench.take();
-    bench.give(Input::WorkerExited(id, WorkerExit::Farewell(crate::tenure::Farewell::AsOrdered)));
+    bench.ends(id);
     assert_eq!(written(&bench).pop().unwrap().1.pause, Pause::default(), "it is not found again");
     assert_eq!(bench.daemon.resources().len(), 1);
     // An earlier version has not written down what runs.
@@ -591,14 +538,11 @@ fn what_has_left_the_configuration_while_it_was_paused_without_a_daemon_is_stopp
 /// A database takes its time.
 #[test]
 fn who_is_no_primary_any_more_may_stop_for_longer_than_the_lease_that_it_had_then() {
-    let mut bench = primary();
+    let mut bench =
+        DaemonBench::with_lease("", "stop_timeout 20 kill_timeout 1").in_role(Role::Primary).hanging(Hook::Stop);
     bench.set_role(Role::Secondary);
-    bench.wait(ms(700));
-    for _ in 0..8 {
-        let until = Some(bench.now + s(3));
-        bench.reports(State::Stopping, Some(lease(0, until)));
-        bench.wait(ms(1000));
-    }
+    bench.wait(ms(8_700));
+    assert_eq!(bench.host.hooks, [Hook::Stop]);
     let kills = bench.actions.iter().any(|action| matches!(action, Action::KillWorker(_)));
     assert!(!kills, "{:?}", bench.told());
 }
@@ -609,13 +553,19 @@ fn a_secondary_gives_back_the_vote_that_it_has_kept_for_itself_though_it_wants_t
     let cases = [(State::Stopped, false, true), (State::Stopped, true, false), (State::Stopping, false, false)];
     for (state, is_asking, gives_back) in cases {
         let mut bench = DaemonBench::without_record(lease_config(&["b", "c"], "", ""));
+        if state == State::Stopping {
+            bench = bench.running().hanging(Hook::Stop);
+        }
         bench.set_role(Role::Secondary);
-        let voters = Voters::new(["a", "b", "c"].map(String::from));
-        let vote = Record { holder: "a".to_string(), epoch: 7, hold: s(3), voters, kept: true, kept_for: None };
-        bench.give(Input::RecordFound { resource: RESOURCE.to_string(), found: Ok(Some(vote)) });
-        bench.take();
-        let waits = Some("waiting for votes: needs 2 of 3".to_string());
-        bench.reports(state, Some(LeaseReport { waits, is_asking, in_reach: 3, voters: 3, ..LeaseReport::default() }));
+        bench.on("b c", |other| other.is_mute = true);
+        bench.others.turns_away = Some(crate::daemon::Loss::Failed("no answer".to_string()));
+        if is_asking {
+            let c = bench.peer("c", Role::Watchdog, 100, State::Unknown);
+            bench.said(c, &Said::Complaint { released: true });
+            assert!(bench.stands());
+        }
+        bench.finds_vote("a", 7, s(3), true);
+        bench.wait(s(1));
         let is_freed = |action: &Action| matches!(action, Action::Record { record, .. } if record.hold.is_zero());
         assert_eq!(bench.actions.iter().any(is_freed), gives_back, "{state} {is_asking}");
     }
@@ -626,19 +576,20 @@ fn a_script_of_before_has_its_own_limits_after_a_restart() {
     let mut config = with_script("/old");
     (config.resources[0].stop_timeout, config.resources[0].kill_timeout) = (s(600), Some(s(1)));
     let mut bench = DaemonBench::without_record(config);
+    bench.finds_vote("", 0, s(0), false);
     bench.set_role(Role::Primary);
     pause(&mut bench, None);
-    bench.reports(State::Run, Some(lease(3, Some(FOR_EVER))));
+    bench.wait(s(1));
     let record = PauseRecord::from_text(&on_disk(&mut bench).to_text(0), 0).unwrap();
     let mut bench = started(with_script("/new"), record);
     let [(_, next)] = &bench.started()[..] else { panic!("{:?}", bench.actions) };
     let next = &next.resource;
     assert_eq!((&next.exec, next.stop_timeout, next.kill_timeout), (&"/old".into(), s(600), Some(s(1))));
     // The worker is not killed in the midst of that `stop`.
+    bench.wait(s(10));
+    bench.host.hangs = Some(Hook::Stop);
     resume(&mut bench);
-    for _ in 0..600 {
-        bench.reports(State::Stopping, Some(lease(0, Some(bench.now + s(3)))));
-        bench.wait(s(1));
-    }
+    bench.wait(s(599));
+    assert!(bench.runs() && bench.calls(Hook::Stop) == 1);
     assert!(!bench.actions.iter().any(|action| matches!(action, Action::KillWorker(_))));
 }

@@ -92,7 +92,7 @@ mod tests {
     use super::*;
     use crate::daemon::{self, Input};
     use crate::testing::DaemonBench;
-    use crate::testing::lease::{lease_config, lease_reaching};
+    use crate::testing::lease::lease_config;
     use crate::types::{Role, State};
     use alloc::format;
     use alloc::vec::Vec;
@@ -109,9 +109,7 @@ mod tests {
     fn bench() -> DaemonBench {
         let mut bench = DaemonBench::with_lease("", &key("first"));
         bench.set_role(Role::Secondary);
-        bench.worker_begins();
         ["b", "c"].into_iter().for_each(|node| calls(&mut bench, node, Theirs::Same));
-        bench.reports(State::Stopped, Some(lease_reaching(&["b", "c"])));
         bench
     }
 
@@ -152,11 +150,11 @@ mod tests {
         assert_eq!((good(&mut bench), named(&bench)), (both, ["c"].into()), "a reload of the same file ends nothing");
         bench.take();
         calls(&mut bench, "c", Theirs::Same);
-        let is_without = |order: &Order| match order {
-            Order::Reconfigure(resource) => resource.key.as_ref().is_some_and(|key| key.former.is_none()),
+        let is_without = |action: &daemon::Action| match action {
+            daemon::Action::OpenLink(_, call) => call.key.as_ref().is_some_and(|key| key.former.is_none()),
             _ => false,
         };
-        assert!(bench.orders().iter().any(is_without), "its worker forgets it, too, and calls the others again");
+        assert!(bench.actions.iter().any(is_without), "its worker forgets it, too, and calls the others again");
         assert_eq!((good(&mut bench), named(&bench)), (["second".to_string()].into(), Vec::new()));
     }
 

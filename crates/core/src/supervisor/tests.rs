@@ -4,18 +4,12 @@ use super::ends::RESTART_PAUSE;
 use super::*;
 use crate::daemon::Action;
 use crate::daemon::Input;
-use crate::event::{GiveUp, StaysSecondary, WorkerNext};
-use crate::tenure::Farewell;
-use crate::tenure::Finding;
-use crate::tenure::Order;
-use crate::tenure::{LeaseReport, RemoteReport, SessionId};
-use crate::testing::lease::report_of;
+use crate::event::{StaysSecondary, WorkerNext};
 use crate::testing::{B, C, DaemonBench, RESOURCE, WATCHDOG, address, config, config_of, ms, s};
 use crate::time::Duration;
 use crate::types::State;
 use crate::wire::session::Answer;
 use crate::wire::session::Refusal;
-use alloc::boxed::Box;
 use alloc::string::ToString;
 use alloc::vec;
 use alloc::vec::Vec;
@@ -42,12 +36,6 @@ fn daemon_with(role: Role, settings: &str) -> DaemonBench {
     }
     bench.take();
     bench
-}
-
-fn report(bench: &mut DaemonBench, state: State) {
-    let id = bench.worker();
-    let remotes = vec![RemoteReport::Connected(false); 2];
-    bench.give(Input::Worker(id, Finding::Report(Box::new(Report { remotes, ..report_of(state, None) }))));
 }
 
 /// Reaches the role by way of another one.

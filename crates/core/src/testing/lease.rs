@@ -1,15 +1,13 @@
-//! The same with the lease: a worker among nodes that answer it, and a main daemon that nodes connect to.
+//! The same with the lease: a worker among nodes that answer it.
 
 use super::*;
 use crate::fitness::Unfit;
-use crate::guardian::{Heritage, Is, Permit, Waiting};
 use crate::lease::counts::Counts;
-use crate::lease::record::Record;
 use crate::lease::{Ask, Grant, Kind, Refusal, Terms, Verdict, Voters};
 use crate::pause::Pause;
 use crate::tenure::finding::Finding;
 use crate::tenure::{LeasePart, LeaseReport};
-use crate::wire::peer::{Heard, Hello, PROTOCOLS, Said};
+use crate::wire::peer::{Heard, Said};
 
 /// Node `a`, where the test runs, with these other nodes: heartbeat 1 s, timeout 2 s, lease 3 s, stop budget 1 s unless `inside` (the resource)
 /// or `here` (its section of this node) say otherwise.
@@ -30,17 +28,6 @@ pub(crate) fn lease_config(nodes: &[&str], here: &str, inside: &str) -> Config {
         "heartbeat_interval 1 timeout 2 start_timeout 60 status_timeout 5 hook_timeout 20\n\
          resource {RESOURCE} {{ exec /r\n{inside}\n{sections} }}"
     ))
-}
-
-/// What the worker of one of two hosts tells that does not reach the other one.
-pub(crate) fn alone() -> LeaseReport {
-    LeaseReport { in_reach: 1, voters: 2, ..LeaseReport::default() }
-}
-
-/// The same while the other one answers, and counts the same two.
-pub(crate) fn with_partner() -> LeaseReport {
-    let both = crate::lease::Voters::new(["a", "b"].map(String::from)).digest();
-    LeaseReport { in_reach: 2, in_force: Vec::from([("b".into(), both)]), counts: counts_of_b(Some(both)), ..alone() }
 }
 
 /// What is known of `b` that counts these voters; `None`: it was never heard.
@@ -329,179 +316,5 @@ impl Peer {
             misses: Some(self.misses.clone()),
             unfit: self.unfit.clone(),
         }
-    }
-}
-
-/// The main daemon of node `a` with the lease.
-impl DaemonBench {
-    /// Its record says that nobody ever had the vote.
-    pub(crate) fn with_lease(here: &str, inside: &str) -> Self {
-        let mut bench = Self::without_record(lease_config(&["b", "c"], here, inside));
-        let voters = Voters::new(["a", "b", "c"].map(String::from));
-        let record =
-            Record { holder: String::new(), epoch: 0, hold: Duration::ZERO, voters, kept: false, kept_for: None };
-        bench.give(daemon::Input::RecordFound { resource: RESOURCE.to_string(), found: Ok(Some(record)) });
-        bench
-    }
-
-    /// Its record is not found yet.
-    pub(crate) fn without_record(config: Config) -> Self {
-        let (daemon, actions) = Daemon::new(START, config, PeerProtocol::Lease, 1);
-        Self { daemon, now: START, actions, ordered: Vec::new(), next_conn: 0, unix_now_s: 1_800_000_000 }
-    }
-
-    /// A secondary of two hosts that finds its vote given to `b`: for this long, or kept without end.
-    pub(crate) fn bound_to_b(inside: &str, hold: Duration, kept: bool) -> Self {
-        let mut bench = Self::without_record(lease_config(&["b"], "", inside));
-        let voters = Voters::new(["a", "b"].map(String::from));
-        let record = Record { holder: "b".to_string(), epoch: 2, hold, voters, kept, kept_for: None };
-        bench.give(daemon::Input::RecordFound { resource: RESOURCE.to_string(), found: Ok(Some(record)) });
-        bench.set_role(Role::Secondary);
-        bench
-    }
-
-    pub(crate) fn hello_of(node: &str, role: Role, priority: i32) -> Hello {
-        let voters = Voters::new(["a", "b", "c"].map(String::from));
-        let (version, resource) = ("1".to_string(), RESOURCE.to_string());
-        let asks_holder = true;
-        Hello {
-            protocols: PROTOCOLS,
-            version,
-            node: node.to_string(),
-            resource,
-            role,
-            priority,
-            voters,
-            asks_holder,
-            life: None,
-        }
-    }
-
-    /// A node connects, and beats once.
-    pub(crate) fn peer(&mut self, node: &str, role: Role, priority: i32, state: State) -> ConnId {
-        let conn = self.hello(node, Self::hello_of(node, role, priority));
-        assert!(self.is_welcome(conn), "{:?}", self.actions);
-        self.beat(conn, 1, state, None);
-        conn
-    }
-
-    pub(crate) fn hello(&mut self, from: &str, hello: Hello) -> ConnId {
-        self.next_conn += 1;
-        let conn = ConnId(self.next_conn);
-        let caller = Self::caller(&format!("10.0.0.{}", from.as_bytes()[0] - b'a' + 1));
-        self.give(daemon::Input::Hello { conn, caller, message: hello.encode() });
-        conn
-    }
-
-    pub(crate) fn is_welcome(&self, conn: ConnId) -> bool {
-        self.actions.iter().any(|action| matches!(action, daemon::Action::Welcome { conn: to, .. } if *to == conn))
-    }
-
-    pub(crate) fn said(&mut self, conn: ConnId, said: &Said) {
-        self.give(daemon::Input::Said(conn, said.encode()));
-    }
-
-    pub(crate) fn beat(&mut self, conn: ConnId, seq: u64, state: State, ask: Option<Ask>) {
-        let voters = Voters::new(["a", "b", "c"].map(String::from)).digest();
-        let said = Said::Beat { seq, state, voters, ask, shared: None, pause: None, votes_kept: 0 };
-        self.said(conn, &said);
-    }
-
-    /// What a node was told since the last look.
-    pub(crate) fn heard(&self, conn: ConnId) -> Vec<Heard> {
-        self.actions
-            .iter()
-            .filter_map(|action| match action {
-                daemon::Action::Tell { conn: to, message } if *to == conn => Some(Heard::decode(message).unwrap()),
-                _ => None,
-            })
-            .collect()
-    }
-
-    /// Records that are to be written.
-    pub(crate) fn records(&self) -> Vec<(u64, Record)> {
-        self.actions
-            .iter()
-            .filter_map(|action| match action {
-                daemon::Action::Record { id, record, .. } => Some((*id, record.clone())),
-                _ => None,
-            })
-            .collect()
-    }
-
-    pub(crate) fn recorded(&mut self, id: u64, result: Result<(), &str>) {
-        let result = result.map_err(ToString::to_string);
-        self.give(daemon::Input::Recorded { resource: RESOURCE.to_string(), id, result });
-    }
-
-    pub(crate) fn ask_of(node: &str, kind: Kind, epoch: u64) -> Ask {
-        let voters = Voters::new(["a", "b", "c"].map(String::from)).digest();
-        Ask {
-            node: node.to_string(),
-            kind,
-            epoch,
-            hold: s(4),
-            round: epoch,
-            voters,
-            kept: false,
-            kept_for: None,
-            carried: (kind == Kind::Renew).then_some(true),
-        }
-    }
-
-    /// The worker of this node reports.
-    pub(crate) fn reports(&mut self, state: State, lease: Option<LeaseReport>) {
-        let (id, report) = (self.worker(), report_of(state, lease));
-        self.give(daemon::Input::Worker(id, Finding::Report(Box::new(report))));
-    }
-
-    /// The lines of `status` about the lease.
-    pub(crate) fn lines(&self) -> Vec<(String, String)> {
-        let resource = &self.daemon.resources()[0];
-        crate::told::status::lines(
-            resource.role(),
-            &crate::told::status::detail(self.now, resource, self.daemon.why_no_turn(resource)),
-        )
-    }
-
-    pub(crate) fn line(&self, name: &str) -> Option<String> {
-        self.lines().into_iter().find(|(known, _)| known == name).map(|(_, value)| value)
-    }
-}
-
-/// What a worker reports to which nothing else has happened.
-pub(crate) fn report_of(state: State, lease: Option<LeaseReport>) -> Report {
-    Report {
-        state,
-        attempts: 0,
-        remotes: Vec::new(),
-        ended: 0,
-        lease,
-        lateness: None,
-        statuses: Vec::new(),
-        failures: Vec::new(),
-    }
-}
-
-/// How a worker stands with the lease that has reached these other nodes, of three, and holds nothing.
-pub(crate) fn lease_reaching(reached: &[&str]) -> LeaseReport {
-    LeaseReport {
-        in_reach: 1 + u32::try_from(reached.len()).unwrap(),
-        voters: 3,
-        in_force: reached.iter().map(|node| (node.to_string(), 0)).collect(),
-        others: crate::fence::Testimony::default(),
-        ..LeaseReport::default()
-    }
-}
-
-/// A guardian that runs this script under a lease that ends then, as the next daemon finds it.
-pub(crate) fn waiting(until: Instant, script: &str, is_forced: bool) -> Waiting {
-    let resource = Resource { exec: script.into(), ..lease_config(&["b", "c"], "", "").resources.remove(0) };
-    Waiting {
-        resource: RESOURCE.to_string(),
-        permit: Permit { epoch: Some(2), until, budget: crate::lease::Budget { span: s(1), kills: false } },
-        heritage: Heritage { is_forced, ..Heritage::default() },
-        runs: crate::started::Started::by(&resource),
-        is: Is::default(),
     }
 }

@@ -259,9 +259,9 @@ impl Net {
         self.nodes[at].daemon.as_ref().unwrap().resource(resource).unwrap()
     }
 
-    /// How `a` stands with the lease of a resource.
-    pub(crate) fn lease(&self, resource: &str) -> &crate::tenure::LeaseReport {
-        self.resource(A, resource).lease_report().unwrap()
+    /// What `status` says of a resource.
+    pub(crate) fn detail(&self, at: usize, resource: &str) -> crate::wire::detail::Detail {
+        crate::told::status::detail(self.now, self.resource(at, resource), None)
     }
 
     /// Nothing was started or stopped anywhere.

@@ -4,8 +4,6 @@ use alloc::string::ToString;
 
 use crate::daemon::Action;
 use crate::lease::Kind;
-use crate::supervisor::WorkerExit;
-use crate::tenure::Farewell;
 use crate::testing::lease::lease_config;
 use crate::testing::supervised::of;
 use crate::testing::{DaemonBench, RESOURCE, s};
@@ -24,7 +22,7 @@ fn a_new_name_for_the_same_script_gets_no_vote_before_the_old_one_has_ended() {
             assert_eq!(begins(&mut bench), !waits);
             let why = bench.daemon.resources()[0].peers().why_no_vote(bench.now, true).unwrap();
             assert_eq!(why.ends_with("has ended there, which is made of the same"), waits, "{why}");
-            bench.give(crate::daemon::Input::WorkerExited(old, WorkerExit::Farewell(Farewell::AsOrdered)));
+            bench.ends(old);
             assert_eq!(begins(&mut bench), waits);
         }
     }

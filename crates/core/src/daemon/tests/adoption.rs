@@ -24,7 +24,7 @@ fn new_guardians(net: &Net) -> usize {
 #[test]
 fn the_next_daemon_goes_on_with_the_guardians_and_their_epochs() {
     let mut net = Net::calm(&["q", "r"]);
-    let epochs = |net: &Net| ["q", "r"].map(|name| net.lease(name).epoch.unwrap());
+    let epochs = |net: &Net| ["q", "r"].map(|name| epoch(net, name).unwrap());
     let before = epochs(&net);
     for lives in [s(0), ms(10), s(1), s(20)] {
         restart(&mut net, &["q", "r"]);
@@ -87,10 +87,10 @@ fn adoption_alone_prolongs_no_permit() {
 fn other_times_in_the_file_take_a_new_epoch_and_cost_no_lease() {
     for resource in ["r lease 20", "r heartbeat_interval 0.2", "r stop_timeout 2"] {
         let mut net = Net::calm(&["r"]);
-        let before = net.lease("r").epoch;
+        let before = epoch(&net, "r");
         restart(&mut net, &[resource]);
         net.wait(s(30));
-        assert!(net.lease("r").epoch > before, "{resource}");
+        assert!(epoch(&net, "r") > before, "{resource}");
         net.assert_undisturbed();
     }
 }
@@ -180,4 +180,10 @@ fn what_has_left_the_file_does_not_get_the_settings_of_another_resource() {
         net.count(A, |action| matches!(action, Action::Brief(_, brief) if brief.commands.iter().any(is_it)))
     };
     assert_eq!((is_told("q"), is_told("r")), (1, 0));
+}
+
+/// That of the lease which `a` holds.
+fn epoch(net: &Net, name: &str) -> Option<u64> {
+    let detail = net.detail(A, name);
+    detail.lease_left.map(|_| detail.epoch)
 }

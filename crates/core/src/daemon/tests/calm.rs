@@ -92,7 +92,7 @@ fn a_status_that_says_something_new_is_acted_on_at_once_and_told_once() {
 fn a_standby_that_is_not_ready_any_more_says_so() {
     let mut net = Net::calm(&["r"]);
     net.nodes[B].host.output = vec!["not ready: 20 s behind".into()];
-    net.until(s(1), |net| net.resource(B, "r").lease_report().unwrap().not_ready.is_some());
+    net.until(s(1), |net| net.detail(B, "r").standby_told.unwrap().contains("not ready"));
 }
 
 #[test]
@@ -152,7 +152,7 @@ fn who_misses_a_node_is_calm_when_its_vote_has_run_out_and_calls_it_now_and_then
     net.wait(s(15));
     assert_eq!(checks(&net, A), 0);
     net.wait(s(85));
-    assert_eq!(net.lease("r").votes, 2);
+    assert_eq!(net.detail(A, "r").votes.unwrap(), 2);
     net.forget();
     net.wait(s(100));
     let calls = net.count(A, |action| matches!(action, Action::OpenLink(..)));

@@ -2,20 +2,23 @@
 
 extern crate std;
 
-use crate::tenure::{Finding, RemoteReport, Report, SessionId};
+use crate::guardian::{Account, Deed, Parting};
+use crate::hooks::Exit;
+use crate::hooks::Hook;
+use crate::hooks::{Finished, Outcome};
+use crate::originals::OriginalInput;
+use crate::succession::Found;
+use crate::tenure::SessionId;
 use alloc::vec;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::OnceLock;
 
 use super::super::*;
-use crate::event::GiveUp;
 use crate::supervisor::MAX_HALF_OPEN;
-use crate::tenure::Farewell;
-use crate::testing::lease::report_of;
 use crate::testing::{DaemonBench, config_of};
 use crate::time::Duration;
-use crate::types::{Role, State};
+use crate::types::Role;
 use crate::wire::nv::List;
 use crate::wire::request::{Request, Via};
 use crate::wire::session::Answer;
@@ -30,7 +33,7 @@ enum Step {
     ToDeadline,
     Ask(usize, Asked),
     Started(usize),
-    Report(usize, usize),
+    Account(usize, usize),
     PrimaryGone(usize, usize),
     Exits(usize, usize),
     Resolved(bool),
@@ -87,7 +90,7 @@ fn step() -> impl Strategy<Value = Step> {
         3 => Just(Step::ToDeadline),
         20 => (0..CALLERS, asked()).prop_map(|(from, asked)| Step::Ask(from, asked)),
         1 => (0..4_usize).prop_map(Step::Started),
-        3 => (0..4_usize, 0..7_usize).prop_map(|(worker, state)| Step::Report(worker, state)),
+        3 => (0..4_usize, 0..7_usize).prop_map(|(worker, what)| Step::Account(worker, what)),
         2 => (0..4_usize, 0..4_usize).prop_map(|(worker, link)| Step::PrimaryGone(worker, link)),
         6 => (0..4_usize, 0..8_usize).prop_map(|(worker, how)| Step::Exits(worker, how)),
         1 => any::<bool>().prop_map(Step::Resolved),
@@ -103,9 +106,22 @@ fn exit(how: usize) -> WorkerExit {
         1 => WorkerExit::Code(75),
         2 => WorkerExit::Code(70),
         3 => WorkerExit::NotStarted("no memory".to_string()),
-        4 => WorkerExit::Farewell(Farewell::GaveUp(GiveUp::StartsFailed(5))),
-        5 => WorkerExit::Farewell(Farewell::GaveUp(GiveUp::Isolated(Duration::from_secs(3)))),
-        _ => WorkerExit::Farewell(Farewell::AsOrdered),
+        _ => WorkerExit::Farewell(Parting::Done.into()),
+    }
+}
+
+fn deed(what: usize) -> Deed {
+    let ended = |hook, code| {
+        Deed::Finished(Finished { hook, outcome: Outcome::Ended(Exit::Code(code)), took: Duration::ZERO }, Vec::new())
+    };
+    match what {
+        0 => ended(Hook::Status, 0),
+        1 => ended(Hook::Status, 1),
+        2 => ended(Hook::Status, 2),
+        3 => ended(Hook::Start, 1),
+        4 => Deed::Stopping,
+        5 => Deed::Closed,
+        _ => Deed::Failed,
     }
 }
 
@@ -131,7 +147,7 @@ struct Fuzz {
 impl Fuzz {
     fn new() -> Self {
         let now = Instant::from_nanos(1_000_000_000_000_000);
-        let (daemon, actions) = Daemon::new(now, config(0), PeerProtocol::Legacy, 1);
+        let (daemon, actions) = DaemonBench::bare(now, config(0), PeerProtocol::Legacy, Found::default());
         let mut fuzz = Self {
             daemon,
             now,
@@ -166,16 +182,12 @@ impl Fuzz {
             }
             Step::Ask(from, asked) => self.message(from, asked),
             Step::Started(at) => Input::WorkerStarted(worker(at), 4711),
-            Step::Report(at, state) => {
-                let remotes = vec![RemoteReport::Connected(true)];
-                Input::Worker(
-                    worker(at),
-                    Finding::Report(Box::new(Report { attempts: 1, remotes, ..report_of(State::ALL[state], None) })),
-                )
+            Step::Account(at, what) => {
+                Input::Account(worker(at), Account { number: u64::MAX, deeds: vec![deed(what)], ..Account::default() })
             }
             Step::PrimaryGone(at, link) => {
                 let link = self.links.iter().rev().nth(link).copied().unwrap_or(SessionId(0));
-                Input::Worker(worker(at), Finding::PrimaryGone(link))
+                Input::Original(worker(at), OriginalInput::PrimaryLost { link, why: "reset".to_string() })
             }
             Step::Exits(at, how) => {
                 let id = worker(at);
@@ -230,7 +242,12 @@ impl Fuzz {
 
     fn give(&mut self, input: Input) {
         let actions = self.daemon.handle(self.now, input);
+        let served = actions.iter().find_map(|action| {
+            let Action::Serve { worker, link, from, .. } = action else { return None };
+            Some(Input::Original(*worker, OriginalInput::PrimaryConnected { link: *link, from: from.to_string() }))
+        });
         self.check(actions);
+        served.into_iter().for_each(|input| self.give(input));
     }
 
     fn check(&mut self, actions: Vec<Action>) {
@@ -247,14 +264,18 @@ impl Fuzz {
                     }
                 }
                 Action::Close(conn) => assert!(self.open.remove(conn).is_some(), "closed twice"),
-                Action::Assigned { id, assignment } => {
-                    let name = &assignment.resource.name;
+                Action::StartWorker { id, charge } => {
+                    let name = &charge.resource.name;
                     assert!(self.workers.values().all(|(of, _)| of != name), "two workers for {name}");
                     assert!(!self.all_workers.contains(id));
-                    self.workers.insert(*id, (name.clone(), assignment.role));
+                    self.workers.insert(*id, (name.clone(), charge.role));
                     self.all_workers.push(*id);
                 }
-                Action::Order { id, .. } | Action::HearOut(id) | Action::KillWorker(id) => {
+                Action::Brief(id, _)
+                | Action::Deadline(id, _)
+                | Action::Original(id, _)
+                | Action::HearOut(id)
+                | Action::KillWorker(id) => {
                     assert!(self.workers.contains_key(id))
                 }
                 Action::Serve { worker, link, asks, answers, .. } => {
@@ -267,28 +288,13 @@ impl Fuzz {
                 | Action::Adopt
                 | Action::FindRecord(_)
                 | Action::RecordNames(_) => {}
-                Action::Welcome { .. }
-                | Action::Tell { .. }
-                | Action::Record { .. }
-                | Action::RecordPause { .. }
-                | Action::OpenLink(..)
-                | Action::SayOnLink(..)
-                | Action::CloseLink(_)
-                | Action::Check(..)
-                | Action::Deadline(..)
-                | Action::AdoptWorker(..)
-                | Action::Fence { .. }
-                | Action::EndFence { .. }
-                | Action::EndCheck(_) => panic!("{action:?} among originals"),
-                Action::StartWorker { .. } | Action::Brief(..) | Action::Original(..) => {
-                    panic!("{action:?} without a tenure")
-                }
                 Action::Leave | Action::Statuses(..) => {}
                 Action::Exit => {
                     assert_eq!(at + 1, actions.len(), "the end comes last");
                     assert!(self.workers.is_empty() && self.stopping);
                     self.exited = true;
                 }
+                _ => panic!("{action:?} among originals"),
             }
         }
         if self.exited {

@@ -25,7 +25,7 @@ fn keyed(name: &str, secret: &str) -> alloc::string::String {
 }
 
 fn votes(net: &Net) -> [u32; 3] {
-    THREE.map(|name| net.lease(name).votes)
+    THREE.map(|name| net.detail(A, name).votes.unwrap())
 }
 
 fn opened(net: &Net, at: usize) -> usize {
@@ -252,6 +252,6 @@ proptest! {
         }
         net.wait(s(6));
         net.assert_undisturbed();
-        net.until(s(30), |net| net.lease("q").votes + net.lease("r").votes == 6);
+        net.until(s(30), |net| net.detail(A, "q").votes.unwrap() + net.detail(A, "r").votes.unwrap() == 6);
     }
 }

@@ -1,6 +1,7 @@
 //! The configuration is read again.
 
 use super::*;
+use crate::hooks::Hook;
 
 fn two(first: &str, second: &str) -> Config {
     config_of(&format!(
@@ -29,9 +30,9 @@ fn a_resource_that_goes_is_stopped_first() {
     bench.take();
     let worker = bench.worker();
     bench.reload(two("p", "q"));
-    assert!(matches!(&bench.orders()[..], [Order::Leave { .. }]));
+    assert_eq!(bench.calls(Hook::Stop), 1);
     assert_eq!(resources(&bench), ["p", "q", RESOURCE]);
-    bench.give(Input::WorkerExited(worker, WorkerExit::Farewell(Farewell::AsOrdered)));
+    bench.ends(worker);
     assert_eq!(resources(&bench), ["p", "q"]);
     let conn = bench.control(&Request::Status { resources: names(&[RESOURCE]) });
     let expected = Entry { resource: RESOURCE.to_string(), outcome: Err(1) };
@@ -47,7 +48,7 @@ fn a_resource_that_comes_back_while_it_goes_begins_anew_when_its_worker_has_ende
     let leaving = bench.daemon.resources().iter().find(|supervisor| supervisor.settings().name == RESOURCE).unwrap();
     assert_eq!(leaving.role(), Role::Secondary);
     let worker = leaving.worker().unwrap();
-    bench.give(Input::WorkerExited(worker, WorkerExit::Farewell(Farewell::AsOrdered)));
+    bench.ends(worker);
     let started = bench.started();
     assert_eq!((started.len(), &*started[0].1.resource.name, started[0].1.role), (1, RESOURCE, Role::Secondary));
 }
@@ -147,7 +148,7 @@ fn a_file_without_any_resource_changes_nothing() {
     bench.take();
     bench.reload(config_of(""));
     assert!(matches!(bench.told()[..], [Event::ReloadFailed { .. }]));
-    assert_eq!((bench.role(), bench.orders()), (Role::Primary, vec![]));
+    assert_eq!((bench.role(), bench.runs()), (Role::Primary, true));
 }
 
 #[test]

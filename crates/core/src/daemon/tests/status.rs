@@ -1,20 +1,14 @@
 //! What is answered to `status`.
 
 use super::*;
-use crate::testing::lease::report_of;
-
-fn report(bench: &mut DaemonBench, report: Report) {
-    let id = bench.worker();
-    bench.give(Input::Worker(id, Finding::Report(Box::new(report))));
-}
+use crate::hooks::Hook;
 
 #[test]
 fn it_tells_what_is_configured_and_what_the_worker_says() {
-    let mut bench = DaemonBench::new("role_on_start primary");
-    let id = bench.worker();
-    bench.give(Input::WorkerStarted(id, 4711));
-    let remotes = vec![RemoteReport::Connected(true), RemoteReport::Connected(false)];
-    report(&mut bench, Report { attempts: 2, remotes, ..report_of(State::Run, None) });
+    let mut bench = DaemonBench::new("").without("c");
+    bench.fails(Hook::Start);
+    bench.set_role(Role::Primary);
+    assert!(bench.within(s(30), |bench| bench.calls(Hook::Start) == 2));
     let conn = bench.control(&Request::Status { resources: names(&["all"]) });
     let Reply::Entries(entries) = status_of(&bench, conn) else { panic!() };
     let status = entries[0].outcome.clone().unwrap();
@@ -24,16 +18,16 @@ fn it_tells_what_is_configured_and_what_the_worker_says() {
     assert_eq!((&*status.exec, status.attempts_max, status.workerpid), ("/r", 5, 4711));
     assert_eq!((status.role, status.complaints, status.complaints_critical), (Role::Primary, 0, 3));
     assert_eq!((status.complaints_interval, status.heartbeat), (s(60), s(1)));
-    assert_eq!(status.worker, Some(WorkerStatus { state: State::Run, attempts: 2 }));
+    assert_eq!(status.worker, Some(WorkerStatus { state: State::Starting, attempts: 2 }));
 }
 
 #[test]
 fn a_watchdog_tells_roles_states_and_its_own_complaints() {
-    let mut bench = DaemonBench::new("role_on_start watchdog");
-    let remotes =
-        vec![RemoteReport::Polled(Some(Role::Primary), State::Run), RemoteReport::Polled(None, State::Unknown)];
-    report(&mut bench, Report { remotes, ..report_of(State::Run, None) });
-    (0..7).for_each(|_| bench.give(Input::Worker(bench.worker(), Finding::Complained)));
+    let mut bench = DaemonBench::new("").without("c");
+    bench.set_role(Role::Watchdog);
+    assert!(bench.within(s(30), |bench| bench.calls(Hook::Complain) == 7));
+    bench.on("b", |b| b.is(Role::Primary, State::Run));
+    bench.wait(s(3));
     let conn = bench.control(&Request::Status { resources: names(&[RESOURCE]) });
     let Reply::Entries(entries) = status_of(&bench, conn) else { panic!() };
     let status = entries[0].outcome.clone().unwrap();
@@ -78,36 +72,41 @@ fn a_friend_of_one_resource_hears_nothing_of_another() {
 
 #[test]
 fn a_primary_hears_that_it_was_polled_from_the_network_but_not_of_hastmonctl() {
-    let mut bench = DaemonBench::new("role_on_start primary");
-    bench.take();
-    bench.control(&Request::Status { resources: names(&["all"]) });
-    assert_eq!(bench.orders(), []);
-    for from in [B, WATCHDOG] {
-        bench.poll(from, RESOURCE);
-        bench.wait(ms(250));
+    let mut bench = unheard("");
+    assert!(!is_contact(&mut bench, |bench| bench.control(&Request::Status { resources: names(&["all"]) })).0);
+    for (from, counts) in [(B, true), (WATCHDOG, true), (STRANGER, false)] {
+        assert_eq!(is_contact(&mut bench, |bench| bench.poll(from, RESOURCE)).0, counts, "{from}");
     }
-    assert_eq!(bench.orders(), [Order::Polled, Order::Polled]);
-    bench.take();
-    bench.poll(STRANGER, RESOURCE);
-    assert_eq!(bench.orders(), []);
     for role in [Role::Secondary, Role::Watchdog] {
-        let mut bench = DaemonBench::new(&format!("role_on_start {role}"));
-        bench.take();
-        bench.poll(WATCHDOG, RESOURCE);
-        assert_eq!(bench.orders(), [], "{role}");
+        assert!(
+            !is_contact(&mut DaemonBench::new("").in_role(role), |bench| bench.poll(WATCHDOG, RESOURCE)).0,
+            "{role}"
+        );
     }
+}
+
+/// A primary that reaches no secondary.
+fn unheard(settings: &str) -> DaemonBench {
+    DaemonBench::new(settings).without("b c").in_role(Role::Primary)
+}
+
+/// Whether a call lets the resource run for longer.
+fn is_contact(bench: &mut DaemonBench, call: impl FnOnce(&mut DaemonBench) -> ConnId) -> (bool, ConnId) {
+    bench.wait(ms(250));
+    let (before, conn) = (bench.permit(), call(bench));
+    (bench.permit() != before, conn)
 }
 
 #[test]
 fn with_a_key_an_unsigned_poll_is_error_5_and_no_contact() {
-    let mut bench = DaemonBench::new(&format!("role_on_start primary {KEYED}"));
-    bench.take();
-    let conn = bench.poll(WATCHDOG, RESOURCE);
+    let mut bench = unheard(KEYED);
+    let (counts, conn) = is_contact(&mut bench, |bench| bench.poll(WATCHDOG, RESOURCE));
     assert_eq!(status_of(&bench, conn), Reply::Failed(5));
-    assert_eq!(bench.orders(), []);
+    assert!(!counts);
     let now = bench.unix_now_s;
     let request = Request::Status { resources: names(&[RESOURCE]) };
-    let conn = signed(&mut bench, WATCHDOG, &request, "a long secret of a test", now);
+    let (counts, conn) =
+        is_contact(&mut bench, |bench| signed(bench, WATCHDOG, &request, "a long secret of a test", now));
     assert!(matches!(status_of(&bench, conn), Reply::Entries(_)));
-    assert_eq!(bench.orders(), [Order::Polled]);
+    assert!(counts);
 }

@@ -1,6 +1,7 @@
 //! The end of the daemon.
 
 use super::*;
+use crate::hooks::Hook;
 
 #[test]
 fn it_exits_when_every_worker_has_ended() {
@@ -11,10 +12,10 @@ fn it_exits_when_every_worker_has_ended() {
     let workers: Vec<_> = bench.started().into_iter().map(|(id, _)| id).collect();
     bench.take();
     bench.give(Input::Stop);
-    assert_eq!((bench.orders().len(), bench.exits()), (2, false));
+    assert_eq!((bench.left().len(), bench.exits()), (2, false));
     for worker in workers {
         assert!(!bench.exits());
-        bench.give(Input::WorkerExited(worker, WorkerExit::Farewell(Farewell::AsOrdered)));
+        bench.ends(worker);
     }
     assert!(bench.exits());
     assert!(matches!(bench.take().last(), Some(Action::Exit)));
@@ -30,7 +31,6 @@ fn it_exits_at_once_when_nothing_runs() {
 #[test]
 fn a_secondary_that_waits_to_be_started_again_is_not_started_any_more() {
     let mut bench = DaemonBench::new("role_on_start secondary");
-    bench.reports(State::Stopped, None);
     bench.worker_exits(WorkerExit::Signal(9));
     bench.take();
     bench.give(Input::Stop);
@@ -39,12 +39,13 @@ fn a_secondary_that_waits_to_be_started_again_is_not_started_any_more() {
 
 #[test]
 fn a_secondary_that_died_before_its_resource_was_known_to_be_stopped_is_followed_by_one_that_stops_it() {
-    let mut bench = DaemonBench::new("role_on_start secondary");
+    let mut bench = DaemonBench::new("").hanging(Hook::Status).in_role(Role::Secondary);
     bench.worker_exits(WorkerExit::Signal(9));
     bench.take();
     bench.give(Input::Stop);
     assert_eq!((bench.started().len(), bench.started()[0].1.role, bench.exits()), (1, Role::Secondary, false));
-    assert!(matches!(&bench.orders()[..], [Order::Leave { .. }]));
+    bench.go_on();
+    assert_eq!(bench.calls(Hook::Stop), 1);
     bench.worker_ends();
     assert!(bench.exits());
 }

@@ -1,10 +1,10 @@
 //! Many resources that are to be started at once: whose turn it is, when it ends, and who does not wait. Node `a` with the nodes `b` and `c`,
-//! heartbeat 1 s, start_timeout 60 s.
+//! heartbeat 1 s, start_timeout 60 s. A `start` ends when the test says so, and nobody stands for a silence of less than 100 s.
 
 use super::*;
-use crate::lease::{Grant, Release, Terms};
-use crate::tenure::LeaseReport;
-use crate::testing::lease::report_of;
+use crate::hooks::Hook;
+use crate::lease::Release;
+use crate::succession::Found;
 use crate::types::State;
 use crate::wire::peer::{Heard, Said};
 use alloc::format;
@@ -14,11 +14,20 @@ fn text(max_hooks: u32, settings: &[&str]) -> String {
     let sections = "on a { remote 10.0.0.2 10.0.0.3 } on b { remote none } on c { remote none }";
     let each = |(at, inside): (usize, &&str)| format!("resource r{at} {{ exec /r {inside} {sections} }}\n");
     let all: String = settings.iter().enumerate().map(each).collect();
-    format!("max_hooks {max_hooks} heartbeat_interval 1 timeout 2 start_timeout 60\n{all}")
+    format!(
+        "max_hooks {max_hooks} heartbeat_interval 1 timeout 2 start_timeout 60 complaint_count 100 complaint_interval 200\n{all}"
+    )
 }
 
 fn node(max_hooks: u32, settings: &[&str]) -> DaemonBench {
-    DaemonBench::without_record(config_of(&text(max_hooks, settings)))
+    of_file(&text(max_hooks, settings))
+}
+
+fn of_file(text: &str) -> DaemonBench {
+    let mut bench = DaemonBench::with_lease("", "").hanging(Hook::Start);
+    bench.restart(config_of(text), Found::default());
+    bench.finds_vote("", 0, s(0), false);
+    bench
 }
 
 /// So many secondaries.
@@ -36,19 +45,13 @@ fn worker(bench: &DaemonBench, name: &str) -> WorkerId {
     of(bench, name).worker().expect("a worker runs")
 }
 
-fn name_of(bench: &DaemonBench, id: WorkerId) -> String {
-    let has = |supervisor: &&Supervisor| supervisor.worker() == Some(id);
-    bench.daemon.resources().iter().find(has).unwrap().settings().name.clone()
-}
-
-/// Those that were told to stand since the last look, in that order.
+/// Those that have asked for votes since the last look, in that order.
 fn standing(bench: &mut DaemonBench) -> String {
-    let stand = |action: Action| match action {
-        Action::Order { id, order: Order::Stand { .. } } => Some(id),
-        _ => None,
-    };
-    let ids: Vec<WorkerId> = bench.take().into_iter().filter_map(stand).collect();
-    ids.into_iter().map(|id| name_of(bench, id)).collect::<Vec<_>>().join(" ")
+    let asked = bench.others.sent.iter().filter(|sent| sent.to == "b" && sent.asks_for_vote().is_some());
+    let mut names: Vec<String> = asked.map(|sent| sent.resource.clone()).collect();
+    bench.take();
+    names.dedup();
+    names.join(" ")
 }
 
 /// The watchdog connects for a resource.
@@ -65,20 +68,10 @@ fn released(bench: &mut DaemonBench, name: &str) {
     bench.give(Input::Gone { conn, why: None });
 }
 
-fn report(bench: &mut DaemonBench, name: &str, state: State, attempts: u32) {
-    let id = worker(bench, name);
-    let report = Report { attempts, ..report_of(state, None) };
-    bench.give(Input::Worker(id, Finding::Report(Box::new(report))));
-}
-
 /// The lease is won, and the primary's worker begins to start the resource.
 fn wins(bench: &mut DaemonBench, name: &str) {
-    let terms = Terms::with_stop(s(3), s(1));
-    let id = worker(bench, name);
-    bench.give(Input::Worker(id, Finding::Won(Grant { epoch: 1, until: bench.now + s(3), terms })));
     assert_eq!(of(bench, name).role(), Role::Primary);
-    bench.give(Input::WorkerExited(id, WorkerExit::Farewell(Farewell::AsOrdered)));
-    report(bench, name, State::Starting, 1);
+    bench.ends(worker(bench, name));
 }
 
 fn role(bench: &mut DaemonBench, role: Role, resource: &str, force: bool) {
@@ -87,17 +80,6 @@ fn role(bench: &mut DaemonBench, role: Role, resource: &str, force: bool) {
 
 fn roles(bench: &DaemonBench) -> Vec<&'static str> {
     bench.daemon.resources().iter().map(|supervisor| supervisor.role().as_str()).collect()
-}
-
-/// Lets time pass in which all workers report what they did before.
-fn wait_reporting(bench: &mut DaemonBench, span: Duration, names: &[(&str, State, u32)]) {
-    let until = bench.now + span;
-    while bench.now < until {
-        bench.wait(ms(500).min(until.since(bench.now)));
-        for (name, state, attempts) in names {
-            report(bench, name, *state, *attempts);
-        }
-    }
 }
 
 #[test]
@@ -142,7 +124,7 @@ fn those_that_wait_stand_by_weight_then_by_the_file_one_for_each_turn_that_ends(
     for (runs, next) in [("r1", "r3"), ("r0", "r5"), ("r3", "r2"), ("r2", "r6"), ("r6", "r4"), ("r4", ""), ("r5", "")] {
         wins(&mut bench, runs);
         assert_eq!(standing(&mut bench), "", "{runs} is on its way");
-        report(&mut bench, runs, State::Run, 0);
+        bench.hook_ends(runs);
         assert_eq!(standing(&mut bench), next, "{runs} runs");
     }
 }
@@ -154,33 +136,28 @@ fn a_start_that_hangs_holds_up_the_others_for_a_bounded_time() {
     released(&mut bench, "r1");
     assert_eq!(standing(&mut bench), "r0");
     wins(&mut bench, "r0");
-    let hanging = [("r0", State::Starting, 1), ("r1", State::Stopped, 0)];
-    wait_reporting(&mut bench, ms(63_900), &hanging);
+    bench.host.is_deaf = true;
+    bench.wait(ms(63_900));
     assert_eq!(standing(&mut bench), "");
-    wait_reporting(&mut bench, ms(100), &hanging);
+    bench.wait(ms(100));
     assert_eq!(standing(&mut bench), "r1", "start_timeout and four heartbeats are over");
 }
 
 #[test]
 fn a_start_that_fails_ends_the_turn_and_so_does_giving_up() {
-    for (state, attempts) in [(State::Stopped, 1), (State::Unknown, 1), (State::Starting, 2)] {
-        let mut bench = secondaries(1, 2);
+    for (attempts, role) in [(5, "primary"), (1, "secondary")] {
+        let mut bench = node(1, &[&*format!("role_on_start secondary attempts {attempts}"); 2]);
         released(&mut bench, "r0");
         released(&mut bench, "r1");
         wins(&mut bench, "r0");
-        bench.take();
-        report(&mut bench, "r0", state, attempts);
-        assert_eq!(standing(&mut bench), "r1", "{state} {attempts}");
+        assert_eq!(standing(&mut bench), "r0");
+        bench.fails(Hook::Start);
+        bench.hook_ends("r0");
+        bench.wait(s(1));
+        assert_eq!(standing(&mut bench), "r1", "{attempts}");
+        bench.left().into_iter().for_each(|id| bench.ends(id));
+        assert_eq!(roles(&bench)[0], role);
     }
-    let mut bench = secondaries(1, 2);
-    released(&mut bench, "r0");
-    released(&mut bench, "r1");
-    wins(&mut bench, "r0");
-    bench.take();
-    let id = worker(&bench, "r0");
-    let why = crate::event::GiveUp::StartsFailed(5);
-    bench.give(Input::WorkerExited(id, WorkerExit::Farewell(Farewell::GaveUp(why))));
-    assert_eq!((standing(&mut bench), roles(&bench)), ("r1".to_string(), vec!["secondary"; 2]));
 }
 
 #[test]
@@ -189,18 +166,18 @@ fn what_runs_already_is_restarted_without_waiting() {
     released(&mut bench, "r0");
     assert_eq!(standing(&mut bench), "r0");
     wins(&mut bench, "r0");
-    report(&mut bench, "r0", State::Run, 0);
+    bench.hook_ends("r0");
     released(&mut bench, "r1");
     released(&mut bench, "r2");
     assert_eq!(standing(&mut bench), "r1");
     let id = worker(&bench, "r0");
     bench.wait(s(2));
-    bench.give(Input::WorkerExited(id, WorkerExit::Signal(9)));
+    bench.exit_of(id, WorkerExit::Signal(9));
     bench.wait(ms(1));
     let started = bench.started();
     assert_eq!(started.len(), 1);
     assert_eq!((started[0].1.role, &*started[0].1.resource.name), (Role::Primary, "r0"));
-    assert_eq!(standing(&mut bench), "", "and takes no turn from those that wait");
+    assert_eq!(standing(&mut bench), "r0", "and takes no turn from those that wait");
 }
 
 #[test]
@@ -219,17 +196,12 @@ fn a_lease_that_is_handed_over_or_forced_does_not_wait_and_takes_no_turn_from_ot
     role(&mut bench, Role::Primary, "r3", true);
     assert_eq!(of(&bench, "r3").role(), Role::Primary);
     wins(&mut bench, "r0");
-    report(&mut bench, "r0", State::Run, 0);
+    bench.hook_ends("r0");
     assert_eq!(standing(&mut bench), "", "two are on their way");
     for name in ["r2", "r3"] {
-        if name == "r2" {
-            wins(&mut bench, name);
-        } else {
-            bench.wait(ms(1));
-            let id = worker(&bench, name);
-            bench.give(Input::WorkerExited(id, WorkerExit::Farewell(Farewell::AsOrdered)));
-        }
-        report(&mut bench, name, State::Run, 0);
+        wins(&mut bench, name);
+        bench.take();
+        bench.hook_ends(name);
     }
     assert_eq!(standing(&mut bench), "r1");
 }
@@ -246,14 +218,14 @@ fn who_is_to_be_primary_is_a_secondary_that_stops_what_runs_until_its_turn_comes
     let explained =
         crate::told::explain::explain((bench.now, 0), of(&bench, "r0"), bench.daemon.why_no_turn(of(&bench, "r0")));
     assert!(explained.why.iter().any(|sentence| *sentence == format!("a is to be primary: {why}.")), "{explained:?}");
-    report(&mut bench, "r2", State::Run, 0);
+    bench.hook_ends("r2");
     assert_eq!(roles(&bench), ["primary", "secondary", "primary"]);
     assert_eq!(of(&bench, "r0").settings().role_on_start, Role::Primary);
     // The operator has thought better of it.
     role(&mut bench, Role::Secondary, "r1", false);
     let id = worker(&bench, "r0");
-    bench.give(Input::WorkerExited(id, WorkerExit::Farewell(Farewell::AsOrdered)));
-    report(&mut bench, "r0", State::Run, 0);
+    bench.ends(id);
+    bench.hook_ends("r0");
     assert_eq!(roles(&bench), ["primary", "secondary", "primary"]);
     // And again of another one, who waits for nothing.
     role(&mut bench, Role::Primary, "r1", false);
@@ -263,23 +235,24 @@ fn who_is_to_be_primary_is_a_secondary_that_stops_what_runs_until_its_turn_comes
 #[test]
 fn who_cannot_get_the_lease_comes_after_those_that_can() {
     let settings = ["role_on_start secondary weight 9", "role_on_start secondary", "role_on_start secondary"];
-    let mut bench = node(1, &settings);
-    bench.take();
+    // The first one reaches nobody.
+    let file = text(1, &settings).replacen("10.0.0.2 10.0.0.3", "10.0.0.2:1 10.0.0.3:1", 1);
+    let mut bench = of_file(&file.replace("complaint_count 100", ""));
     ["r0", "r1", "r2"].iter().for_each(|name| released(&mut bench, name));
-    assert_eq!(standing(&mut bench), "r0");
-    let idle = ["r0", "r1", "r2"].map(|name| (name, State::Stopped, 0));
+    assert_eq!((of(&bench, "r0").waits_for_turn(), &*standing(&mut bench)), (false, ""));
     // Votes may be bound for (3 s + 1 s) x 1.01, and four heartbeats.
-    wait_reporting(&mut bench, ms(8_000), &idle);
-    assert_eq!(standing(&mut bench), "");
-    wait_reporting(&mut bench, ms(100), &idle);
+    bench.wait(ms(8_000));
+    assert_eq!((of(&bench, "r0").waits_for_turn(), &*standing(&mut bench)), (false, ""));
+    bench.wait(ms(100));
     assert_eq!(standing(&mut bench), "r1");
     released(&mut bench, "r0");
     wins(&mut bench, "r1");
-    report(&mut bench, "r1", State::Run, 0);
+    bench.hook_ends("r1");
     assert_eq!(standing(&mut bench), "r2", "r0 has had its chance");
+    assert!(of(&bench, "r0").waits_for_turn());
     wins(&mut bench, "r2");
-    report(&mut bench, "r2", State::Run, 0);
-    assert_eq!(standing(&mut bench), "r0");
+    bench.hook_ends("r2");
+    assert_eq!((of(&bench, "r0").waits_for_turn(), &*standing(&mut bench)), (false, ""));
 }
 
 #[test]
@@ -323,7 +296,7 @@ fn a_pause_keeps_the_wish_of_an_operator_and_is_recorded_with_it() {
         })
         .collect();
     assert_eq!(recorded, [Role::Primary]);
-    report(&mut bench, "r0", State::Run, 0);
+    bench.hook_ends("r0");
     assert_eq!(roles(&bench), ["primary", "secondary"], "what is paused is not started");
     bench.control(&Request::Resume { resources: names(&["r1"]) });
     assert_eq!(roles(&bench), ["primary", "primary"]);
@@ -339,8 +312,7 @@ fn among_originals_takeovers_wait_as_well() {
     }
     assert_eq!(primaries, [["primary", "secondary"], ["primary", "secondary"]]);
     let id = worker(&bench, "r0");
-    bench.give(Input::WorkerExited(id, WorkerExit::Farewell(Farewell::AsOrdered)));
-    report(&mut bench, "r0", State::Run, 0);
+    bench.ends(id);
     assert_eq!(roles(&bench), ["primary", "primary"]);
 }
 
@@ -348,19 +320,12 @@ fn among_originals_takeovers_wait_as_well() {
 fn what_waits_for_its_turn_elsewhere_is_left_there_while_the_turns_go_on() {
     let mut bench = secondaries(16, 3);
     // The lease is free, and another node has begun to start r0 and has the others wait.
-    let awaits = |bench: &mut DaemonBench, name: &str, turn_awaited: bool| {
-        let lease = LeaseReport { turn_awaited, in_reach: 3, voters: 3, ..LeaseReport::default() };
-        let id = worker(bench, name);
-        bench.give(Input::Worker(id, Finding::Report(Box::new(report_of(State::Stopped, Some(lease))))));
-    };
-    let ids = ["r0", "r1", "r2"].map(|name| worker(&bench, name));
-    ids.into_iter().for_each(|id| bench.give(Input::WorkerStarted(id, 4711)));
-    ["r0", "r1", "r2"].into_iter().for_each(|name| awaits(&mut bench, name, true));
+    bench.on("b", |b| b.awaits = vec!["r0", "r1", "r2"]);
     let counts = of(&bench, "r2").settings().complaint_interval;
     for name in ["r0", "r1"] {
         bench.wait(counts - s(1));
         assert!(!standing(&mut bench).contains("r2"));
-        awaits(&mut bench, name, false);
+        bench.on("b", |b| b.awaits.retain(|waits| *waits != name));
     }
     bench.wait(counts - ms(1));
     assert!(!standing(&mut bench).contains("r2"));

@@ -3,16 +3,14 @@
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
-use crate::daemon::{Daemon, PeerProtocol};
 use crate::event::Event;
+use crate::hooks::Hook;
 use crate::succession::Found;
 use crate::supervisor::WorkerExit;
-use crate::tenure::{LeaseReport, Order};
 use crate::testing::lease::lease_config;
-use crate::testing::lease::waiting;
-use crate::testing::supervised::{held, of, wait};
+use crate::testing::supervised::of;
 use crate::testing::{DaemonBench, RESOURCE, ms, s};
-use crate::types::{Role, State};
+use crate::types::Role;
 
 fn noted(script: &str) -> crate::succession::Left {
     crate::succession::Left { runs: script.into(), is_in_hand: false }
@@ -25,18 +23,15 @@ fn who_only_stops_what_was_left_running_knows_that_a_lease_is_running_out() {
     bench.take();
     bench.set_role(Role::Init);
     let [(_, cleaner)] = &bench.started()[..] else { panic!("{:?}", bench.actions) };
-    assert!(
-        cleaner.lease.is_none() && cleaner.in_haste,
-        "an orphaned call that ignores TERM must not outlast the votes"
-    );
+    assert!(cleaner.only_stops && cleaner.in_haste, "an orphaned call that ignores TERM must not outlast the votes");
 }
 
-/// A daemon starts with the script `/new`, and finds that `left` may run.
+/// A daemon starts with the script `/new`, and finds that `left` may run. Its `stop` ends when the test says so.
 fn finds(left: &str, role_on_start: &str) -> DaemonBench {
     let config = lease_config(&["b", "c"], "", &alloc::format!("exec /new role_on_start {role_on_start}"));
-    let mut bench = DaemonBench::without_record(config.clone());
+    let mut bench = DaemonBench::with_lease("", "").running().hanging(Hook::Stop);
     let found = Found { left: [(RESOURCE.to_string(), noted(left))].into(), ..Found::default() };
-    (bench.daemon, bench.actions) = Daemon::with_found(bench.now, config, PeerProtocol::Lease, 1, found);
+    bench.restart(config, found);
     bench
 }
 
@@ -52,9 +47,9 @@ fn what_another_script_has_left_is_stopped_by_that_one_before_anything_else() {
     for role in [Role::Primary, Role::Secondary, Role::Watchdog, Role::Init] {
         let mut bench = finds("/old", role.as_str());
         assert!(bench.told().contains(&Event::LeftOver { runs: "/old".into() }));
-        assert!(matches!(bench.orders()[..], [Order::Leave { goes_on: false, .. }]), "{role}");
+        bench.go_on();
+        assert!(!bench.runs(), "{role}");
         assert_eq!(workers(&mut bench), [(Role::Secondary, "/old".into())], "{role}");
-        bench.reports(State::Stopped, None);
         bench.worker_ends();
         assert_eq!(workers(&mut bench), [(role, "/new".into())]);
     }
@@ -67,14 +62,14 @@ fn a_script_of_before_is_called_with_kill_only_if_its_own_file_has_said_that_it_
     let mut bench = DaemonBench::without_record(config("exec /new"));
     for name in [RESOURCE, "removed"] {
         let found = Found { left: [(name.to_string(), noted("/old"))].into(), ..Found::default() };
-        (bench.daemon, bench.actions) =
-            Daemon::with_found(bench.now, config("exec /new kill_timeout 1"), PeerProtocol::Lease, 1, found);
+        bench.restart(config("exec /new kill_timeout 1"), found);
         let old = bench.started().into_iter().find(|(_, of)| of.resource.exec == "/old".into()).unwrap();
         assert_eq!(old.1.resource.kill_timeout, None, "{name}");
     }
     for (before, after, knows) in [("kill_timeout 1", "", true), ("", "kill_timeout 1", false)] {
         let mut bench = DaemonBench::without_record(config(&alloc::format!("exec /old {before}")));
-        bench.reports(State::Run, None);
+        bench = bench.running().hanging(Hook::Stop);
+        bench.wait(s(1));
         bench.reload(config(&alloc::format!("exec /new {after}")));
         bench.worker_exits(WorkerExit::Signal(9));
         bench.wait(s(2));
@@ -85,24 +80,22 @@ fn a_script_of_before_is_called_with_kill_only_if_its_own_file_has_said_that_it_
 #[test]
 fn what_has_left_the_file_is_not_stopped_beside_what_has_run_on_and_may_be_the_same() {
     let config = lease_config(&["b", "c"], "", "exec /r");
-    let mut bench = DaemonBench::without_record(config.clone());
-    let waiting = waiting(bench.now + s(3), "/r", false);
-    let (left, waiting) = ([("renamed".to_string(), noted("/r"))].into(), [(RESOURCE.to_string(), waiting)].into());
-    (bench.daemon, bench.actions) =
-        Daemon::with_found(bench.now, config, PeerProtocol::Lease, 1, Found { left, waiting, ..Found::default() });
+    let mut bench = of(Role::Primary, "", "");
+    bench.restart(config, Found { left: [("renamed".to_string(), noted("/r"))].into(), ..Found::default() });
     assert!(bench.told().iter().any(|event| matches!(event, Event::LeftBehind { .. })));
-    assert_eq!(workers(&mut bench), [(Role::Primary, "/r".into())]);
+    assert_eq!((bench.role(), bench.calls(Hook::Stop), workers(&mut bench)), (Role::Primary, 0, Vec::new()));
 }
 
 #[test]
 fn a_standby_takes_the_new_script_as_soon_as_the_old_one_has_stopped_what_it_could_not() {
     let mut bench = finds("/old", "secondary");
-    bench.reports(State::Failed, None);
-    bench.worker_ends();
-    bench.wait(s(2));
+    bench.fails(Hook::Stop);
+    bench.go_on();
+    bench.worker_ends_soon();
+    bench.wait(s(1));
     bench.take();
-    bench.reports(State::Stopped, None);
-    assert!(matches!(bench.orders()[..], [Order::Leave { .. }]));
+    bench.host.answers.clear();
+    bench.wait(s(1));
     bench.worker_ends();
     assert_eq!(workers(&mut bench), [(Role::Secondary, "/new".into())]);
 }
@@ -118,8 +111,9 @@ fn what_another_script_has_left_and_cannot_stop_stays_in_its_care() {
     for role in [Role::Secondary, Role::Init] {
         let mut bench = finds("/old", role.as_str());
         bench.take();
-        bench.reports(State::Failed, None);
-        bench.worker_ends();
+        bench.fails(Hook::Stop);
+        bench.go_on();
+        bench.worker_ends_soon();
         bench.wait(s(2));
         assert_eq!(workers(&mut bench), [(Role::Secondary, "/old".into())], "{role}");
     }
@@ -127,20 +121,23 @@ fn what_another_script_has_left_and_cannot_stop_stays_in_its_care() {
 
 #[test]
 fn the_worker_after_one_that_has_died_is_told_what_end_the_voters_were_promised() {
-    let mut bench = of(Role::Primary, "", "");
-    wait(&mut bench, 2, State::Run);
+    let mut bench = of(Role::Primary, "", "kill_timeout 300ms");
+    bench.wait(s(2));
+    bench.lose("b c", "no answer");
+    bench.reload(lease_config(&["b", "c"], "", ""));
     let promised = Some(crate::lease::Budget { span: ms(300), kills: true });
-    bench.reports(State::Run, Some(LeaseReport { promised, ..held(&bench) }));
     bench.take();
     bench.worker_exits(WorkerExit::Signal(9));
     let [(_, next)] = &bench.started()[..] else { panic!("{:?}", bench.actions) };
-    assert_eq!(next.lease.as_ref().map(|part| part.promised), Some(promised));
+    assert_eq!(next.first.permit.map(|permit| permit.budget), promised);
 }
 
 #[test]
 fn the_pause_after_a_worker_that_has_died_at_once_ends_with_the_lease() {
     let mut bench = of(Role::Primary, "", "");
-    bench.reports(State::Run, Some(LeaseReport { runs_until: Some(bench.now + ms(100)), ..held(&bench) }));
+    bench = bench.without("b c").late();
+    bench.wait(ms(2_900));
+    bench.worker_exits(WorkerExit::Signal(9));
     // The lease runs; it is over; workers keep dying.
     for pause in [100, 0, 500].map(ms) {
         bench.take();

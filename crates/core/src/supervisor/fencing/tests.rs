@@ -1,22 +1,21 @@
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
+use crate::daemon::Loss;
 use crate::daemon::{Action, Input};
 use crate::event::Event;
 use crate::hooks::Exit;
+use crate::hooks::Hook;
 use crate::lease::{Ask, Kind};
 use crate::supervisor::standby::standby;
-use crate::tenure::LeaseReport;
-use crate::testing::lease::{alone, with_partner};
 use crate::testing::{DaemonBench, RESOURCE, ms, s};
 use crate::types::{Role, State};
 
 /// One of two hosts whose primary has fallen silent, at the moment at which the fence script is called.
 fn fencing() -> DaemonBench {
-    let mut bench = DaemonBench::bound_to_b("fence /off", s(0), false);
+    let mut bench = DaemonBench::bound_to_b("fence /off", s(0), false).in_role(Role::Secondary);
     let b = bench.peer("b", Role::Primary, 100, State::Run);
     bench.beat(b, 2, State::Run, Some(DaemonBench::ask_of("b", Kind::Renew, 3)));
-    bench.reports(State::Stopped, Some(with_partner()));
     bench.give(Input::Gone { conn: b, why: None });
     calls_again(&mut bench);
     bench
@@ -29,27 +28,32 @@ fn the_last_word_of_the_other_one_does_not_count_where_three_nodes_are_still_in_
     for in_force in [&["a", "b"][..], &["a", "b", "c"]] {
         let mut bench = DaemonBench::without_record(crate::testing::lease::lease_config(&["b"], "", ""));
         let voters = Voters::new(in_force.iter().map(ToString::to_string));
+        bench.on("b", |b| (b.says.voters, b.says.in_force) = (voters.digest(), voters.digest()));
         let record = Record { holder: "a".into(), epoch: 3, hold: s(0), voters, kept: false, kept_for: None };
         bench.give(Input::RecordFound { resource: RESOURCE.to_string(), found: Ok(Some(record)) });
         bench.set_role(Role::Secondary);
         let b = bench.peer("b", Role::Secondary, 100, State::Stopped);
         bench.said(b, &crate::wire::peer::Said::Fenced { node: "b".to_string(), epoch: 3 });
-        let stands_in = bench.orders().iter().any(|order| matches!(order, crate::tenure::Order::Fenced { .. }));
+        let stands_in = bench.has_said(&crate::wire::peer::Said::Fenced { node: "b".to_string(), epoch: 3 });
         assert_eq!(stands_in, in_force.len() == 2);
     }
 }
 
 fn calls_again(bench: &mut DaemonBench) {
-    assert!(is_called(bench, &alone()), "the script is not called");
+    assert!(is_called(bench, Loss::Failed), "the script is not called");
 }
 
-/// Within 40 s in which the worker reports this.
-fn is_called(bench: &mut DaemonBench, report: &LeaseReport) -> bool {
+/// Within 40 s in which `b` is out of reach for this reason.
+fn is_called(bench: &mut DaemonBench, why: fn(String) -> Loss) -> bool {
+    bench.on("b", |b| b.away = Some(why("no".to_string())));
     (0..400).any(|_| {
         bench.wait(ms(100));
-        bench.reports(State::Stopped, Some(report.clone()));
         bench.take().iter().any(|action| matches!(action, Action::Fence { .. }))
     })
+}
+
+fn both() -> u64 {
+    crate::lease::Voters::new(["a", "b"].map(String::from)).digest()
 }
 
 fn events(bench: &mut DaemonBench) -> Vec<String> {
@@ -92,7 +96,6 @@ fn a_script_that_was_ended_because_its_node_is_heard_has_not_failed() {
     assert_eq!(looked(&mut bench, None), ["fencing b"]);
     bench.wait(s(1));
     bench.peer("b", Role::Primary, 100, State::Run);
-    bench.reports(State::Stopped, Some(alone()));
     assert!(bench.take().iter().any(|action| matches!(action, Action::EndFence { .. })));
     let killed = Exit::NotStarted("it was ended".to_string());
     assert_eq!(exits(&mut bench, killed), ["b is not turned off: it is heard again"]);
@@ -110,10 +113,10 @@ fn a_script_for_which_the_other_one_of_two_hosts_does_not_wait_is_told_of() {
 
 #[test]
 fn the_silence_of_a_standby_counts_from_when_the_first_worker_listens() {
-    let mut bench = DaemonBench::bound_to_b("fence /off", s(0), false);
+    let mut bench = DaemonBench::bound_to_b("fence /off", s(0), false).late().in_role(Role::Secondary);
     bench.peer("b", Role::Secondary, 100, State::Stopped);
     bench.wait(s(2));
-    bench.reports(State::Stopped, Some(with_partner()));
+    bench.begins();
     let listens = bench.now;
     calls_again(&mut bench);
     let settings = bench.daemon.resources()[0].settings();
@@ -133,50 +136,52 @@ fn who_asks_meanwhile_hears_how_long_the_script_has_run() {
 fn the_other_one_of_two_hosts_is_turned_off_only_when_it_is_known_to_count_the_same_two() {
     for (carried, theirs, is_fenced) in [(false, None, false), (false, Some(77), false), (true, None, true)] {
         let mut bench = DaemonBench::bound_to_b("fence /off", s(0), false);
+        bench.on("b", |b| match theirs {
+            Some(theirs) => (b.says.voters, b.says.in_force) = (theirs, theirs),
+            None => b.is_mute = true,
+        });
+        bench.set_role(Role::Secondary);
         let b = bench.peer("b", Role::Primary, 100, State::Run);
-        let voters = with_partner().in_force[0].1;
+        let voters = both();
         let ask = Ask { voters, carried: Some(carried), ..DaemonBench::ask_of("b", Kind::Renew, 3) };
         let (state, ask) = (State::Run, Some(ask));
         bench.said(
             b,
             &crate::wire::peer::Said::Beat { seq: 2, state, voters, ask, shared: None, pause: None, votes_kept: 0 },
         );
-        let counts = crate::testing::lease::counts_of_b(theirs);
-        bench.reports(State::Stopped, Some(LeaseReport { counts, ..with_partner() }));
         let says = standby(bench.now, &bench.daemon.resources()[0]).unwrap().in_words();
         assert_eq!(says.starts_with("would take over"), is_fenced, "{says}");
         bench.give(Input::Gone { conn: b, why: None });
-        assert_eq!(is_called(&mut bench, &alone()), is_fenced, "{carried} {theirs:?}");
+        assert_eq!(is_called(&mut bench, Loss::Failed), is_fenced, "{carried} {theirs:?}");
     }
 }
 
 #[test]
 fn a_host_whose_daemon_turns_the_worker_away_is_not_turned_off_until_it_is_silent() {
-    let mut bench = DaemonBench::bound_to_b("fence /off", s(0), false);
+    let mut bench = DaemonBench::bound_to_b("fence /off", s(0), false).in_role(Role::Secondary);
     let b = bench.peer("b", Role::Primary, 100, State::Run);
-    bench.reports(State::Stopped, Some(with_partner()));
     bench.give(Input::Gone { conn: b, why: None });
-    let missing = Vec::from([("b".to_string(), "refused: b has no resource r".to_string())]);
-    assert!(!is_called(&mut bench, &LeaseReport { missing, ..alone() }));
+    assert!(!is_called(&mut bench, Loss::Refused));
     calls_again(&mut bench);
 }
 
 #[test]
 fn a_stop_that_works_only_later_frees_the_own_vote_of_one_of_two_hosts() {
-    let mut bench = DaemonBench::bound_to_b("fence /off", s(0), false);
-    let ask = Ask { voters: with_partner().in_force[0].1, hold: s(60), ..DaemonBench::ask_of("a", Kind::Renew, 3) };
-    bench.give(Input::Worker(bench.worker(), crate::tenure::Finding::Ask(ask)));
-    for (state, is_bound) in [(State::Failed, true), (State::Stopped, false)] {
-        bench.reports(state, Some(with_partner()));
-        assert_eq!(bench.daemon.resources()[0].peers().bound(bench.now).is_some(), is_bound, "{state}");
-    }
+    let mut bench = DaemonBench::bound_to_b("fence /off", s(0), false).in_role(Role::Primary);
+    assert!(bench.within(s(5), DaemonBench::runs));
+    bench.fails(Hook::Stop);
+    bench.set_role(Role::Secondary);
+    bench.worker_ends_soon();
+    assert!(bench.detail().bound.is_some());
+    bench.host.answers.clear();
+    bench.wait(s(1));
+    assert_eq!(bench.detail().bound, None);
 }
 
 #[test]
 fn no_takeover_is_promised_while_the_other_host_cannot_stop_it() {
-    let mut bench = DaemonBench::bound_to_b("fence /off", s(4), true);
+    let mut bench = DaemonBench::bound_to_b("fence /off", s(4), true).in_role(Role::Secondary);
     bench.peer("b", Role::Secondary, 100, State::Failed);
-    bench.reports(State::Stopped, Some(with_partner()));
     let says = standby(bench.now, &bench.daemon.resources()[0]).unwrap().in_words();
     assert!(says.starts_with("cannot take over: stop has failed on b"), "{says}");
 }
@@ -184,13 +189,13 @@ fn no_takeover_is_promised_while_the_other_host_cannot_stop_it() {
 #[test]
 fn the_longer_times_of_the_other_host_are_in_what_a_standby_promises() {
     let promised = |longer| {
-        let mut bench = DaemonBench::bound_to_b("fence /off", s(0), false);
+        let mut bench = DaemonBench::bound_to_b("fence /off", s(0), false).in_role(Role::Secondary);
         let b = bench.peer("b", Role::Primary, 100, State::Run);
         let hold = crate::timing::terms(bench.daemon.resources()[0].settings()).hold() + longer;
-        let ask = Ask { voters: with_partner().in_force[0].1, hold, ..DaemonBench::ask_of("b", Kind::Renew, 3) };
+        let ask = Ask { voters: both(), hold, ..DaemonBench::ask_of("b", Kind::Renew, 3) };
         bench.beat(b, 2, State::Run, Some(ask));
-        bench.reports(State::Stopped, Some(with_partner()));
-        crate::told::status::detail(bench.now, &bench.daemon.resources()[0], None).standby.unwrap()
+        bench.on("b", |b| b.is(Role::Primary, State::Run));
+        bench.detail().standby.unwrap()
     };
     assert_eq!(promised(s(60)) - promised(s(0)), ms(60_600));
 }

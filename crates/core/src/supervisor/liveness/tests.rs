@@ -5,14 +5,11 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::LONGEST_START;
-use crate::daemon::{Action, Daemon, Input, PeerProtocol};
+use crate::daemon::{Action, Input};
 use crate::event::{Event, WorkerFault};
 use crate::guardian::Account;
-use crate::succession::Found;
 use crate::supervisor::process::end_budget;
-use crate::testing::lease::lease_config;
 use crate::testing::net::{A, B, C, Net, file};
-use crate::testing::supervised::of;
 use crate::testing::{DaemonBench, ms, s};
 use crate::types::Role;
 
@@ -29,11 +26,7 @@ fn freeze(net: &mut Net, at: usize) {
 
 /// A whole daemon whose guardian has no process yet.
 fn primary() -> DaemonBench {
-    let (mut bench, found) = (DaemonBench::new(""), Found { is_whole: true, ..Found::default() });
-    let config = lease_config(&["b", "c"], "role_on_start primary", "");
-    (bench.daemon, _) = Daemon::with_found(bench.now, config, PeerProtocol::Lease, 1, found);
-    bench.take();
-    bench
+    DaemonBench::with_lease("", "").late().in_role(Role::Primary)
 }
 
 fn kills(bench: &DaemonBench) -> usize {
@@ -89,7 +82,7 @@ fn a_primarys_worker_that_waits_for_its_process_is_not_killed_and_not_called_sil
     );
     bench.wait(s(60));
     assert_eq!(kills(&bench), 0, "another one would wait again");
-    bench.worker_begins();
+    bench.give(Input::WorkerStarted(bench.worker(), 4711));
     bench.give(Input::Account(bench.worker(), Account { number: 1, ..Account::default() }));
     bench.wait(s(10));
     assert_eq!(kills(&bench), 1, "it has its process, and stands still");
@@ -99,11 +92,11 @@ fn a_primarys_worker_that_waits_for_its_process_is_not_killed_and_not_called_sil
 
 #[test]
 fn a_worker_that_is_told_to_end_before_it_has_its_process_gets_all_its_time_from_then_on() {
-    let mut bench = of(Role::Secondary, "", "");
+    let mut bench = DaemonBench::with_lease("", "").late().in_role(Role::Secondary);
     let budget = end_budget(bench.daemon.resources()[0].settings());
     bench.set_role(Role::Watchdog);
     bench.wait(budget - ms(1));
-    bench.worker_begins();
+    bench.give(Input::WorkerStarted(bench.worker(), 4711));
     bench.wait(budget - ms(1));
     assert_eq!(kills(&bench), 0);
     bench.wait(ms(1));

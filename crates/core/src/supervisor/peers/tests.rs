@@ -1,9 +1,9 @@
 use super::*;
 use crate::daemon::Input;
 use crate::event::VoteEnd;
+use crate::hooks::Hook;
 use crate::lease::record::NotFound;
 use crate::lease::{Ask, Kind, Release};
-use crate::tenure::LeaseReport;
 use crate::testing::lease::lease_config;
 use crate::testing::{DaemonBench, RESOURCE, config_of, ms, s};
 use crate::wire::session::Answer;
@@ -11,7 +11,7 @@ use alloc::boxed::Box;
 use alloc::string::ToString;
 
 fn bench() -> DaemonBench {
-    DaemonBench::with_lease("", "")
+    DaemonBench::with_lease("", "auto_takeover off").without("b c d e")
 }
 
 fn ask(bench: &mut DaemonBench, conn: ConnId, seq: u64, node: &str, kind: Kind, epoch: u64) {
@@ -292,26 +292,21 @@ fn has_file(bench: &mut DaemonBench, node: &str, voters: &Voters) {
 /// A daemon of the nodes `a` and `others`, which was one of `a`, `b` and `c` before it was started. All of them have its file; then its worker hears what
 /// they have in force.
 fn after_a_change(others: &[&str], in_force: &[(&str, &Voters)]) -> DaemonBench {
-    let mut bench = DaemonBench::without_record(lease_config(others, "", ""));
+    let mut bench = DaemonBench::without_record(lease_config(others, "", "auto_takeover off"));
     let found =
         Record { holder: "c".to_string(), epoch: 9, hold: Duration::ZERO, voters: abc(), kept: false, kept_for: None };
     bench.give(Input::RecordFound { resource: RESOURCE.to_string(), found: Ok(Some(found)) });
+    bench.on("b c d e", |other| other.is_mute = true);
     bench.set_role(Role::Secondary);
     let goal = Voters::new(["a"].iter().chain(others).map(ToString::to_string));
     others.iter().for_each(|node| has_file(&mut bench, node, &goal));
-    let report = |in_force: &[(&str, &Voters)]| LeaseReport {
-        in_reach: 3,
-        voters: 3,
-        highest: 12,
-        in_force: in_force.iter().map(|(node, voters)| ((*node).to_string(), voters.digest())).collect(),
-        others: crate::fence::Testimony::default(),
-        ..LeaseReport::default()
-    };
-    bench.reports(State::Stopped, Some(report(&[])));
+    bench.wait(s(1));
     assert_eq!(in_force_here(&bench), abc(), "nobody has been heard of yet");
     assert!(bench.told().iter().any(|event| matches!(event, Event::VotersUnproven { .. })));
     bench.take();
-    bench.reports(State::Stopped, Some(report(in_force)));
+    for (node, voters) in in_force {
+        bench.on(node, |other| (other.is_mute, other.says.in_force, other.says.epoch) = (false, voters.digest(), 12));
+    }
     bench
 }
 
@@ -333,7 +328,7 @@ fn voters_that_were_changed_while_the_daemon_was_down_wait_for_a_majority_of_tho
 
 #[test]
 fn a_node_alone_with_the_nodes_in_its_file_goes_on_by_those_before() {
-    let mut bench = DaemonBench::without_record(lease_config(&["b", "d"], "", ""));
+    let mut bench = DaemonBench::without_record(lease_config(&["b", "d"], "", "")).without("b c d");
     let before =
         Record { holder: "c".to_string(), epoch: 9, hold: Duration::ZERO, voters: abc(), kept: false, kept_for: None };
     bench.give(Input::RecordFound { resource: RESOURCE.to_string(), found: Ok(Some(before)) });
@@ -498,15 +493,9 @@ fn reload(bench: &mut DaemonBench, nodes: &[&str]) -> Vec<String> {
 /// The worker has heard that these nodes have these voters in force.
 fn have(bench: &mut DaemonBench, those: &[&str], nodes: &[&str]) {
     let voters = Voters::new(nodes.iter().map(ToString::to_string));
-    let lease = LeaseReport {
-        in_reach: 2,
-        voters: 3,
-        highest: 1,
-        in_force: those.iter().map(|node| (node.to_string(), voters.digest())).collect(),
-        others: crate::fence::Testimony::default(),
-        ..LeaseReport::default()
-    };
-    bench.reports(State::Stopped, Some(lease));
+    bench.lose("b c d e", "no answer");
+    bench.on(&those.join(" "), |other| (other.says.voters, other.says.in_force) = (voters.digest(), voters.digest()));
+    bench.regain(&those.join(" "));
 }
 
 #[test]
@@ -554,14 +543,15 @@ fn a_change_that_comes_too_early_is_refused_with_what_helps() {
 
 #[test]
 fn a_resource_that_comes_back_with_another_node_before_it_was_gone_has_its_voters() {
-    let mut bench = bench();
+    let mut bench = bench().running().hanging(Hook::Stop);
     bench.set_role(Role::Secondary);
     have(&mut bench, &["b", "c"], &["a", "b", "c"]);
     let mut other = lease_config(&["b", "c"], "", "");
     other.resources[0].name = "other".to_string();
     bench.reload(other);
     assert!(reload(&mut bench, &["b", "c", "d"]).is_empty());
-    bench.worker_ends();
+    bench.go_on();
+    bench.worker_ends_soon();
     let all = Voters::new(["a", "b", "c", "d"].map(String::from));
     let back = bench.daemon.resources().iter().find(|resource| resource.settings().name == RESOURCE);
     assert_eq!(back.and_then(|resource| resource.voters_in_force()), Some(&all));

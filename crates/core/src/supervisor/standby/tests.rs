@@ -1,18 +1,12 @@
 //! What a secondary promises: heartbeat 1 s, lease 3 s, stop 1 s; nodes a (here), b, which is primary and runs it, and c, a watchdog.
 
-use alloc::boxed::Box;
-
 use super::*;
+use crate::daemon::Loss;
 use crate::daemon::{Action, ConnId, Input};
-use crate::event::GiveUp;
-use crate::failures::Failure;
 use crate::fitness::MAX_TOLD;
-use crate::hooks::{Exit, Hook, Outcome};
+use crate::hooks::{Exit, Hook};
 use crate::lease::Kind;
-use crate::supervisor::WorkerExit;
-use crate::tenure::finding::Finding;
-use crate::tenure::{Farewell, LeaseReport, Report};
-use crate::testing::lease::{alone, lease_reaching as lease, report_of};
+use crate::testing::lease::lease_config;
 use crate::testing::{DaemonBench, RESOURCE, s};
 use crate::wire::peer::Heard;
 use crate::wire::request::Request;
@@ -21,7 +15,6 @@ use crate::wire::request::Request;
 fn healthy() -> (DaemonBench, ConnId) {
     let mut bench = DaemonBench::with_lease("", "");
     bench.set_role(Role::Secondary);
-    bench.reports(State::Stopped, Some(lease(&["b", "c"])));
     let b = bench.peer("b", Role::Primary, 100, State::Run);
     bench.beat(b, 2, State::Run, Some(DaemonBench::ask_of("b", Kind::Vote, 1)));
     bench.peer("c", Role::Watchdog, 100, State::Run);
@@ -43,10 +36,6 @@ fn told(bench: &mut DaemonBench, conn: ConnId) -> Unfit {
     answers.next_back().unwrap()
 }
 
-fn fails(hook: Hook, exit: Exit) -> Failure {
-    Failure { hook, outcome: Outcome::Ended(exit), output: Vec::new(), parts: Vec::new(), is_end: false }
-}
-
 #[test]
 fn a_healthy_standby_says_how_soon_and_the_others_hear_of_nothing() {
     let (mut bench, b) = healthy();
@@ -58,28 +47,28 @@ fn a_healthy_standby_says_how_soon_and_the_others_hear_of_nothing() {
 #[test]
 fn a_standby_whose_script_says_that_it_is_not_ready_takes_nothing_over_until_it_is() {
     let (mut bench, b) = healthy();
-    bench.worker_begins();
-    let lags = |behind: u32| LeaseReport { not_ready: Some(format!("{behind} s behind")), ..lease(&["b", "c"]) };
-    bench.reports(State::Stopped, Some(lags(20)));
+    let lags = |bench: &mut DaemonBench, behind: u32| {
+        bench.answers(Hook::Status, Exit::Code(1), &[&format!("not ready: {behind} s behind")]);
+        bench.wait(s(1));
+    };
+    lags(&mut bench, 20);
     assert_eq!(says(&bench), "cannot take over: its script says that it is not ready: 20 s behind");
     let before = told(&mut bench, b);
-    bench.reports(State::Stopped, Some(lags(21)));
+    lags(&mut bench, 21);
     assert_eq!((told(&mut bench, b), before.takeover.as_deref()), (before.clone(), Some(NOT_READY)));
     bench.give(Input::Gone { conn: b, why: None });
-    for _ in 0..60 {
-        bench.reports(State::Stopped, Some(LeaseReport { in_reach: 2, ..lags(30) }));
-        bench.wait(s(1));
-    }
-    assert!(!bench.is_told_to_stand());
-    bench.reports(State::Stopped, Some(lease(&["c"])));
+    bench.lose("b", "no answer");
+    bench.wait(s(60));
+    assert!(!bench.stands());
+    bench.host.answers.clear();
     bench.wait(s(1));
-    assert!(bench.is_told_to_stand());
+    assert!(bench.stands());
 }
 
 #[test]
 fn the_vote_of_the_primary_does_not_count_for_who_replaces_it() {
     let (mut bench, b) = healthy();
-    bench.reports(State::Stopped, Some(lease(&["b"])));
+    bench.lose("c", "no answer");
     let why = "1 of 3 votes in reach without b, needs 2";
     assert_eq!(says(&bench), format!("cannot take over: {why}"));
     assert_eq!(told(&mut bench, b).takeover.as_deref(), Some(why));
@@ -87,15 +76,17 @@ fn the_vote_of_the_primary_does_not_count_for_who_replaces_it() {
 
 #[test]
 fn a_standby_with_another_secret_tells_the_others_so() {
-    let (mut bench, b) = healthy();
-    let why = "the keys differ";
-    let missing = ["b", "c"].map(|node| (node.to_string(), why.to_string())).into();
-    bench.reports(State::Stopped, Some(LeaseReport { missing, ..lease(&["b", "c"]) }));
+    let (mut bench, _) = healthy();
+    // The connections by the key of before stay in use.
+    bench.others.turns_away = Some(Loss::Unwelcome("the keys differ".to_string()));
+    bench.reload(lease_config(&["b", "c"], "", "secret \"another one\""));
+    let b = bench.peer("b", Role::Primary, 100, State::Run);
     let told = told(&mut bench, b).takeover;
     assert_eq!(told.as_deref(), Some("1 of 3 votes in reach without b, needs 2 (c: the keys differ)"));
     // Why a node is off its neighbours see for themselves.
-    let missing = Vec::from([("c".to_string(), "connection refused".to_string())]);
-    bench.reports(State::Stopped, Some(LeaseReport { missing, ..lease(&["b"]) }));
+    let (mut bench, _) = healthy();
+    bench.lose("c", "connection refused");
+    bench.wait(s(1));
     assert!(says(&bench).ends_with("without b, needs 2 (c is not in reach)"), "{}", says(&bench));
 }
 
@@ -113,20 +104,20 @@ fn a_full_disk_is_a_vote_less_here_and_elsewhere() {
     assert_eq!(says(&bench), "would take over in about 4.0 s");
 
     let full = Unfit { vote: Some("it cannot write its vote to disk".to_string()), ..Unfit::default() };
-    let unfit = Vec::from([("c".to_string(), full)]);
-    bench.reports(State::Stopped, Some(LeaseReport { unfit, ..lease(&["b", "c"]) }));
+    bench.on("c", |c| c.says.unfit = full.clone());
     assert!(says(&bench).ends_with("needs 2 (c: it cannot write its vote to disk)"), "{}", says(&bench));
 }
 
 #[test]
 fn one_of_two_hosts_that_cannot_have_the_other_one_fenced_promises_nothing() {
-    let mut bench = DaemonBench::bound_to_b("fence /off fence_timeout 20", s(0), false);
-    bench.reports(State::Stopped, Some(alone()));
+    let mut bench =
+        DaemonBench::bound_to_b("fence /off fence_timeout 20", s(0), false).without("b").in_role(Role::Secondary);
     let told = says(&bench);
     assert!(told.contains("b was not heard since hastmon was started here") && told.contains("--force"), "{told}");
+    bench.regain("b");
     let b = bench.peer("b", Role::Primary, 100, State::Run);
     bench.beat(b, 2, State::Run, Some(DaemonBench::ask_of("b", Kind::Renew, 3)));
-    bench.reports(State::Stopped, Some(crate::testing::lease::with_partner()));
+    bench.on("b", |b| b.is(Role::Primary, State::Run));
     assert_eq!(says(&bench), "would take over in about 10.0 s");
     // Somebody looks while it is being turned off.
     bench.now = bench.now + s(4);
@@ -144,8 +135,7 @@ fn votes_that_are_kept_until_a_primary_has_been_fenced_count() {
         bench.set_role(Role::Secondary);
         let b = bench.peer("b", Role::Primary, 100, State::Run);
         bench.beat(b, 2, State::Run, Some(DaemonBench::ask_of("b", Kind::Vote, 1)));
-        let unfit = Vec::from([("c".to_string(), kept())]);
-        bench.reports(State::Stopped, Some(LeaseReport { unfit, ..lease(&["b", "c"]) }));
+        bench.on("c", |c| c.says.unfit = kept());
         assert!(says(&bench).starts_with(promise), "{inside}: {}", says(&bench));
     }
 }
@@ -155,7 +145,7 @@ fn a_vote_that_is_kept_since_a_pause_is_a_vote_less() {
     let (mut bench, b) = healthy();
     bench.beat(b, 3, State::Run, Some(crate::lease::Ask { kept: true, ..DaemonBench::ask_of("b", Kind::Renew, 1) }));
     bench.give(Input::Gone { conn: b, why: None });
-    bench.reports(State::Stopped, Some(lease(&["c"])));
+    bench.lose("b", "no answer");
     let told = says(&bench);
     assert!(
         told.contains(
@@ -169,22 +159,16 @@ fn a_vote_that_is_kept_since_a_pause_is_a_vote_less() {
 fn a_node_whose_starts_have_failed_says_for_how_long_it_holds_off_and_why() {
     let mut bench = DaemonBench::with_lease("", "");
     bench.set_role(Role::Primary);
-    let failures = Vec::from([fails(Hook::Start, Exit::Code(1))]);
-    let id = bench.worker();
-    bench.give(Input::Worker(
-        id,
-        Finding::Report(Box::new(Report { failures, ..report_of(State::Stopped, Some(lease(&["b", "c"]))) })),
-    ));
-    bench.worker_exits(WorkerExit::Farewell(Farewell::GaveUp(GiveUp::StartsFailed(5))));
+    bench.gives_up();
     let b = bench.peer("b", Role::Primary, 100, State::Run);
     bench.peer("c", Role::Watchdog, 100, State::Run);
-    bench.reports(State::Stopped, Some(lease(&["b", "c"])));
     let why = "its starts have failed (start: exit code 1)";
     assert_eq!(says(&bench), format!("takes nothing over for another 60 s: {why}"));
     assert_eq!(told(&mut bench, b).takeover.as_deref(), Some(why));
-    bench.wait(s(61));
-    bench.reports(State::Stopped, Some(lease(&["b", "c"])));
-    bench.beat(b, 20, State::Run, None);
+    for seq in 10..71 {
+        bench.wait(s(1));
+        bench.beat(b, seq, State::Run, None);
+    }
     bench.peer("c", Role::Watchdog, 100, State::Run);
     assert_eq!(says(&bench), "would take over in about 4.0 s");
 }
@@ -197,10 +181,9 @@ fn a_node_whose_starts_have_failed_for_a_part_that_was_missing_is_ready_when_tha
     };
     bench.set_role(Role::Primary);
     look(&mut bench, Err("process /srv/run: no such file"));
-    bench.worker_exits(WorkerExit::Farewell(Farewell::GaveUp(GiveUp::StartsFailed(5))));
+    bench.gives_up();
     bench.peer("b", Role::Primary, 100, State::Run);
     bench.peer("c", Role::Watchdog, 100, State::Run);
-    bench.reports(State::Stopped, Some(lease(&["b", "c"])));
     look(&mut bench, Ok(()));
     assert_eq!(says(&bench), "would take over in about 4.0 s");
 }
@@ -208,12 +191,8 @@ fn a_node_whose_starts_have_failed_for_a_part_that_was_missing_is_ready_when_tha
 #[test]
 fn a_script_that_cannot_be_started_takes_nothing_over() {
     let (mut bench, b) = healthy();
-    let failures = Vec::from([fails(Hook::Status, Exit::NotStarted("/r: gone".to_string()))]);
-    let id = bench.worker();
-    bench.give(Input::Worker(
-        id,
-        Finding::Report(Box::new(Report { failures, ..report_of(State::Unknown, Some(lease(&["b", "c"]))) })),
-    ));
+    bench.answers(Hook::Status, Exit::NotStarted("/r: gone".to_string()), &[]);
+    bench.wait(s(1));
     let why = "its script does not work: status: could not be started: /r: gone";
     assert_eq!(says(&bench), format!("cannot take over: {why}"));
     assert_eq!(told(&mut bench, b).takeover.as_deref(), Some(why));
@@ -221,14 +200,11 @@ fn a_script_that_cannot_be_started_takes_nothing_over() {
 
 #[test]
 fn a_script_that_is_back_is_not_said_not_to_work() {
-    let (mut bench, _) = healthy();
-    bench.set_role(Role::Primary);
-    bench.worker_ends();
-    let failures = Vec::from([fails(Hook::Status, Exit::NotStarted("/r: gone".to_string()))]);
-    let report = Report { failures, ..report_of(State::Unknown, Some(lease(&["b", "c"]))) };
-    bench.give(Input::Worker(bench.worker(), Finding::Report(Box::new(report))));
-    bench.worker_exits(WorkerExit::Farewell(Farewell::GaveUp(GiveUp::ScriptFails(s(10)))));
-    bench.reports(State::Stopped, Some(lease(&["b", "c"])));
+    let mut bench = DaemonBench::with_lease("", "").in_role(Role::Primary);
+    bench.answers(Hook::Status, Exit::NotStarted("/r: gone".to_string()), &[]);
+    bench.worker_ends_soon();
+    bench.host.answers.clear();
+    bench.wait(s(1));
     let said = says(&bench);
     assert!(said.ends_with(" s: its script could not be started on a a moment ago"), "{said}");
 }
@@ -254,12 +230,8 @@ fn a_part_that_cannot_work_here_is_told_here_and_elsewhere_and_warned_of_once() 
 #[test]
 fn an_exit_code_that_means_something_else_elsewhere_is_told_to_the_others() {
     let (mut bench, b) = healthy();
-    let failures = Vec::from([fails(Hook::Status, Exit::Code(3))]);
-    let id = bench.worker();
-    bench.give(Input::Worker(
-        id,
-        Finding::Report(Box::new(Report { failures, ..report_of(State::Unknown, Some(lease(&["b", "c"]))) })),
-    ));
+    bench.answers(Hook::Status, Exit::Code(3), &[]);
+    bench.wait(s(1));
     let script = told(&mut bench, b).script.unwrap();
     assert!(script.starts_with("status: exit code 3, which means") && script.contains("must exit with 1"), "{script}");
 }
@@ -287,7 +259,7 @@ fn a_vote_that_is_kept_beyond_the_end_of_a_pause_is_told_with_the_way_out() {
     bench.beat(b, 3, State::Run, Some(ask));
     assert!(says(&bench).starts_with("would take over"), "it hears of the end in a moment");
     bench.give(Input::Gone { conn: b, why: None });
-    bench.reports(State::Stopped, Some(lease(&["c"])));
+    bench.lose("b", "no answer");
     let said = says(&bench);
     assert!(
         said.starts_with("cannot take over") && said.contains("a: its vote is kept for b for as long as a pause"),

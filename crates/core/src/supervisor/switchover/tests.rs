@@ -1,38 +1,14 @@
-use alloc::boxed::Box;
-
 use super::*;
 use crate::daemon::Input;
 use crate::event::Event;
-use crate::hooks::{Exit, Hook, Outcome};
-use crate::supervisor::WorkerExit;
-use crate::tenure::finding::Finding;
-use crate::tenure::{Farewell, LeaseReport, Order, Report};
-use crate::testing::lease::lease_reaching;
-use crate::testing::lease::report_of;
+use crate::hooks::{Exit, Hook};
 use crate::testing::{DaemonBench, RESOURCE, ms, s};
 use crate::wire::peer::Said;
 use crate::wire::request::Request;
 
-fn held(bench: &DaemonBench) -> Option<LeaseReport> {
-    let until = Some(bench.now + s(3));
-    Some(LeaseReport {
-        epoch: Some(1),
-        until,
-        in_reach: 3,
-        votes: 3,
-        voters: 3,
-        runs_until: until,
-        others: crate::fence::Testimony::default(),
-        ..LeaseReport::default()
-    })
-}
-
 fn primary() -> DaemonBench {
-    let mut bench = DaemonBench::with_lease("", "");
-    bench.set_role(Role::Primary);
-    bench.reports(State::Run, held(&bench));
-    bench.take();
-    bench
+    // Its `stop` ends when the test says so.
+    DaemonBench::with_lease("", "stop_timeout 2").in_role(Role::Primary).hanging(Hook::Stop)
 }
 
 fn ask(bench: &mut DaemonBench, to: Option<&str>) -> ConnId {
@@ -50,23 +26,20 @@ fn refused(bench: &DaemonBench, conn: ConnId) -> String {
 /// The worker has stopped the resource and released the lease for `b`.
 fn handed_over(bench: &mut DaemonBench) {
     bench.wait(s(1));
-    bench.reports(State::Stopped, held(bench));
-    bench.worker_exits(WorkerExit::Farewell(Farewell::HandedOver("b".to_string())));
+    bench.go_on();
+    assert_eq!(bench.successor(), Some("b"));
+    bench.worker_ends();
     assert_eq!(bench.role(), Role::Secondary);
-    bench.reports(State::Stopped, None);
 }
 
 #[test]
 fn it_is_over_when_the_new_primary_answers_that_it_runs_though_its_calls_do_not_arrive() {
-    use crate::fence::Testimony;
-
     let mut bench = primary();
     let conn = ask(&mut bench, Some("b"));
     handed_over(&mut bench);
-    bench.reports(State::Stopped, Some(LeaseReport { others: Testimony::of_holder("b"), ..LeaseReport::default() }));
+    bench.on("b c", |other| other.is_bound_to("b"));
     assert!(reply(&bench, conn).is_none());
-    let others = Testimony::of_primary(bench.now);
-    bench.reports(State::Stopped, Some(LeaseReport { others, ..LeaseReport::default() }));
+    bench.on("b", |b| b.is(Role::Primary, State::Run));
     assert_eq!(reply(&bench, conn).unwrap().outcome, Ok(()));
 }
 
@@ -75,7 +48,6 @@ fn each_step_is_told_with_its_time() {
     let mut bench = primary();
     bench.peer("b", Role::Secondary, 100, State::Stopped);
     let conn = ask(&mut bench, Some("b"));
-    assert_eq!(bench.orders(), [Order::HandOver(Some("b".to_string()))]);
     handed_over(&mut bench);
     bench.wait(s(1));
     let b = bench.peer("b", Role::Primary, 100, State::Starting);
@@ -105,32 +77,32 @@ fn what_cannot_be_is_refused_with_the_reason() {
     assert_eq!(refused(&bench, conn), "x is no node of the resource: a b c");
     let conn = ask(&mut bench, Some("a"));
     assert_eq!(refused(&bench, conn), "this node is primary already");
+    bench.on("b", |b| b.is_mute = true);
     let first = ask(&mut bench, Some("b"));
     let second = ask(&mut bench, Some("c"));
     assert_eq!(refused(&bench, second), "another switchover is under way");
-    let id = bench.worker();
-    bench.give(Input::Worker(id, Finding::HandOverRefused("b is not connected".to_string())));
+    bench.lose("b", "no answer");
+    bench.wait(s(1));
     assert_eq!(refused(&bench, first), "b is not connected");
     // The next one may be asked for.
+    bench.on("b", |b| b.is_mute = false);
+    bench.regain("b");
     ask(&mut bench, Some("b"));
-    assert!(bench.orders().contains(&Order::HandOver(Some("b".to_string()))));
+    handed_over(&mut bench);
 }
 
 #[test]
 fn a_refusal_where_nothing_ran_tells_of_no_step() {
-    let mut bench = DaemonBench::with_lease("", "");
+    let mut bench = DaemonBench::with_lease("", "").without("b c");
     bench.set_role(Role::Primary);
-    bench.reports(State::Stopped, Some(lease_reaching(&["b", "c"])));
     let conn = ask(&mut bench, None);
-    let id = bench.worker();
-    bench.give(Input::Worker(id, Finding::HandOverRefused("no secondary is connected".to_string())));
+    bench.wait(s(1));
     assert_eq!(reply(&bench, conn).unwrap().steps, []);
     // The same where it is to come from a node that does not run it.
     let (mut bench, b) = served_by_b();
     bench.beat(b, 2, State::Stopped, Some(DaemonBench::ask_of("b", crate::lease::Kind::Renew, 1)));
     let conn = ask(&mut bench, Some("a"));
-    let id = bench.worker();
-    bench.give(Input::Worker(id, Finding::HandOverRefused("b does not hand it over: no".to_string())));
+    bench.on("b", |b| b.says.no_fetch = Some("no".to_string()));
     assert_eq!(reply(&bench, conn).unwrap().steps, []);
 }
 
@@ -154,17 +126,8 @@ fn a_target_that_gives_up_gives_the_resource_back() {
     let release =
         crate::lease::Release { node: "b".to_string(), epoch: 2, successor: None, reserve: s(2), was_held: true };
     bench.said(b, &Said::Release(release));
-    assert!(bench.is_told_to_stand(), "{:?}", bench.orders());
-    let terms = crate::lease::Terms::with_stop(s(3), s(1));
-    let grant = crate::lease::Grant { epoch: 3, until: bench.now + s(3), terms };
-    let id = bench.worker();
-    bench.give(Input::Worker(id, Finding::Won(grant)));
+    assert!(bench.stands());
     bench.worker_ends();
-    bench.reports(State::Run, held(&bench));
-    bench.wait(s(1));
-    if reply(&bench, conn).is_none() {
-        bench.reports(State::Run, held(&bench));
-    }
     let reply = reply(&bench, conn).expect("an answer");
     assert_eq!(reply.outcome, Err("b could not start it".to_string()));
     assert_eq!(reply.steps.last().unwrap().0, "runs here again");
@@ -174,13 +137,11 @@ fn a_target_that_gives_up_gives_the_resource_back() {
 fn the_way_back_is_open_until_it_runs_there_though_an_operator_has_to_take_over() {
     let mut bench = DaemonBench::with_lease("", "auto_takeover off");
     bench.set_role(Role::Primary);
-    bench.reports(State::Run, held(&bench));
     bench.peer("b", Role::Secondary, 100, State::Stopped);
     ask(&mut bench, Some("b"));
     handed_over(&mut bench);
     let mut told_by = |state| {
         let b = bench.peer("b", Role::Primary, 100, state);
-        bench.reports(State::Stopped, Some(lease_reaching(&["b", "c"])));
         bench.take();
         bench.beat(b, 2, state, None);
         bench.heard(b).pop().unwrap().unfit.takeover
@@ -194,19 +155,10 @@ fn the_way_back_is_open_until_it_runs_there_though_an_operator_has_to_take_over(
 fn a_stop_that_fails_is_not_the_fault_of_the_other_node() {
     let mut bench = primary();
     bench.peer("b", Role::Secondary, 100, State::Stopped);
+    bench.go_on();
+    bench.answers(Hook::Stop, Exit::Code(1), &["target is busy"]);
     let conn = ask(&mut bench, Some("b"));
-    let outcome = Outcome::Ended(Exit::Code(1));
-    let failure = Failure {
-        hook: Hook::Stop,
-        outcome,
-        output: Vec::from(["target is busy".to_string()]),
-        parts: Vec::new(),
-        is_end: false,
-    };
-    let report = Report { failures: Vec::from([failure]), ..report_of(State::Failed, held(&bench)) };
-    let id = bench.worker();
-    bench.give(Input::Worker(id, Finding::Report(Box::new(report))));
-    bench.worker_exits(WorkerExit::Farewell(Farewell::HandedOver("b".to_string())));
+    bench.worker_ends_soon();
     let reply = reply(&bench, conn).unwrap();
     let why = reply.outcome.unwrap_err();
     assert!(
@@ -223,20 +175,16 @@ fn a_stop_that_fails_is_not_the_fault_of_the_other_node() {
 fn a_node_whose_stop_could_not_even_be_started_does_not_take_it_back() {
     for (exit, holds_off) in [(Exit::NotStarted("no such file".to_string()), true), (Exit::Code(1), false)] {
         let mut bench = primary();
+        bench.go_on();
+        bench.answers(Hook::Stop, exit, &[]);
         ask(&mut bench, Some("b"));
-        let (hook, outcome) = (Hook::Stop, Outcome::Ended(exit));
-        let failure = Failure { hook, outcome, output: Vec::new(), parts: Vec::new(), is_end: false };
-        let report = Report { failures: Vec::from([failure]), ..report_of(State::Failed, held(&bench)) };
-        bench.give(Input::Worker(bench.worker(), Finding::Report(Box::new(report))));
-        bench.worker_exits(WorkerExit::Farewell(Farewell::HandedOver("b".to_string())));
-        bench.worker_begins();
+        bench.worker_ends_soon();
         let b = bench.peer("b", Role::Secondary, 100, State::Stopped);
         for seq in 2..8 {
-            bench.reports(State::Failed, None);
             bench.beat(b, seq, State::Stopped, None);
             bench.wait(s(1));
         }
-        assert_eq!(bench.is_told_to_stand(), !holds_off);
+        assert_eq!(bench.stands(), !holds_off);
     }
 }
 
@@ -254,8 +202,9 @@ fn nobody_waits_for_ever() {
     let mut bench = primary();
     let conn = ask(&mut bench, Some("b"));
     handed_over(&mut bench);
-    // stop 1 s, start 60 s, two status of 5 s, and some patience.
-    bench.wait(s(79));
+    bench.lose("b c", "no answer");
+    // stop 2 s, start 60 s, two status of 5 s, and some patience.
+    bench.wait(s(80));
     assert_eq!(reply(&bench, conn), None);
     bench.wait(s(2));
     let why = refused(&bench, conn);
@@ -267,7 +216,7 @@ fn nobody_waits_for_ever() {
 fn served_by_b() -> (DaemonBench, ConnId) {
     let mut bench = DaemonBench::with_lease("", "");
     bench.set_role(Role::Secondary);
-    bench.reports(State::Stopped, None);
+    bench.on("b", |b| b.is(Role::Primary, State::Run));
     let b = bench.peer("b", Role::Primary, 100, State::Run);
     bench.beat(b, 2, State::Run, Some(DaemonBench::ask_of("b", crate::lease::Kind::Vote, 1)));
     bench.take();
@@ -283,13 +232,13 @@ fn release_of_b(epoch: u64) -> Said {
 fn won_from_b(bench: &mut DaemonBench, b: ConnId) {
     bench.wait(s(1));
     bench.beat(b, 3, State::Stopped, None);
-    bench.wait(ms(500));
+    bench.wait(ms(100));
+    bench.on("b", |b| b.is(Role::Secondary, State::Stopped));
+    bench.on("b c", |other| other.is_mute = true);
     bench.said(b, &release_of_b(1));
-    bench.wait(ms(500));
-    let terms = crate::lease::Terms::with_stop(s(3), s(1));
-    let grant = crate::lease::Grant { epoch: 2, until: bench.now + s(3), terms };
-    let id = bench.worker();
-    bench.give(Input::Worker(id, Finding::Won(grant)));
+    bench.wait(ms(499));
+    bench.on("b c", |other| other.is_mute = false);
+    bench.host.hangs = Some(Hook::Start);
     bench.worker_ends();
 }
 
@@ -297,19 +246,19 @@ fn won_from_b(bench: &mut DaemonBench, b: ConnId) {
 fn a_node_that_wants_it_for_itself_tells_each_step() {
     let (mut bench, b) = served_by_b();
     let conn = ask(&mut bench, Some("a"));
-    assert_eq!(bench.orders(), [Order::HandOver(Some("a".to_string()))]);
+    assert!(bench.has_said(&Said::Fetch));
     won_from_b(&mut bench, b);
-    assert!(bench.is_told_to_stand(), "{:?}", bench.orders());
+    assert!(bench.stands());
     assert_eq!((bench.role(), reply(&bench, conn)), (Role::Primary, None));
     bench.wait(s(1));
-    bench.reports(State::Run, held(&bench));
+    bench.go_on();
     let reply = reply(&bench, conn).unwrap();
     assert_eq!(reply.outcome, Ok(()));
     let steps: Vec<(&str, u128)> = reply.steps.iter().map(|(step, took)| (step.as_str(), took.as_millis())).collect();
     let expected = [
         ("stopped on b", 1000),
-        ("lease given back for this node", 500),
-        ("this node holds the lease", 500),
+        ("lease given back for this node", 100),
+        ("this node holds the lease", 499),
         ("runs here", 1000),
     ];
     assert_eq!(steps, expected);
@@ -321,7 +270,8 @@ fn a_node_that_cannot_start_what_it_wanted_says_where_it_runs_again() {
     let conn = ask(&mut bench, Some("a"));
     won_from_b(&mut bench, b);
     bench.wait(s(1));
-    bench.worker_exits(WorkerExit::Farewell(Farewell::GaveUp(crate::event::GiveUp::StartsFailed(2))));
+    bench.host.hangs = None;
+    bench.gives_up();
     assert_eq!(reply(&bench, conn), None);
     bench.peer("b", Role::Primary, 100, State::Run);
     let reply = reply(&bench, conn).unwrap();
@@ -339,8 +289,7 @@ fn a_node_that_is_not_ready_does_not_ask_for_itself() {
     assert_eq!(refused(&bench, conn), "no primary is connected: hastmonctl explain r");
     let (mut bench, _) = served_by_b();
     let conn = ask(&mut bench, Some("a"));
-    let id = bench.worker();
-    bench.give(Input::Worker(id, Finding::HandOverRefused("b does not hand it over: no".to_string())));
+    bench.on("b", |b| b.says.no_fetch = Some("no".to_string()));
     assert_eq!(refused(&bench, conn), "b does not hand it over: no");
 }
 
@@ -358,15 +307,14 @@ fn no_fetch(bench: &mut DaemonBench, conn: ConnId, seq: u64) -> Option<String> {
 fn a_primary_hands_over_to_a_node_that_asks_or_says_why_not() {
     let mut bench = primary();
     let b = bench.peer("b", Role::Secondary, 100, State::Stopped);
-    bench.take();
+    bench.on("b", |b| b.is_mute = true);
     bench.said(b, &Said::Fetch);
-    assert_eq!(bench.orders(), [Order::HandOver(Some("b".to_string()))]);
     let conn = ask(&mut bench, Some("c"));
     assert_eq!(refused(&bench, conn), "another switchover is under way");
-    let id = bench.worker();
-    bench.give(Input::Worker(id, Finding::HandOverRefused("the resource is unknown on b".to_string())));
-    assert_eq!(no_fetch(&mut bench, b, 2).as_deref(), Some("the resource is unknown on b"));
+    bench.on("b", |b| (b.is_mute, b.says.state) = (false, State::Failed));
+    assert_eq!(no_fetch(&mut bench, b, 2).as_deref(), Some("the resource is failed on b"));
     assert_eq!(no_fetch(&mut bench, b, 3), None, "it is told once");
+    bench.on("b", |b| b.says.state = State::Stopped);
     bench.said(b, &Said::Fetch);
     handed_over(&mut bench);
     bench.said(b, &Said::Fetch);
@@ -394,7 +342,7 @@ fn what_is_paused_is_not_handed_over() {
         let why = refused(&bench, conn);
         assert!(names_the_pause(&why), "{to:?}: {why}");
     }
-    assert_eq!(bench.orders(), []);
+    assert_eq!(bench.calls(Hook::Stop), 0);
 }
 
 #[test]
@@ -404,7 +352,7 @@ fn what_is_paused_is_not_asked_for() {
     let conn = ask(&mut bench, Some("a"));
     let why = refused(&bench, conn);
     assert!(names_the_pause(&why), "{why}");
-    assert_eq!(bench.orders(), []);
+    assert!(!bench.has_said(&Said::Fetch));
 }
 
 #[test]
@@ -413,7 +361,7 @@ fn a_node_that_has_not_heard_of_the_pause_does_not_get_what_it_asks_for() {
     let b = bench.peer("b", Role::Secondary, 100, State::Stopped);
     pause(&mut bench);
     bench.said(b, &Said::Fetch);
-    assert_eq!(bench.orders(), []);
+    assert_eq!(bench.calls(Hook::Stop), 0);
     let why = no_fetch(&mut bench, b, 2).unwrap();
     assert!(names_the_pause(&why), "{why}");
 }

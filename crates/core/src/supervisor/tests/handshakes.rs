@@ -10,7 +10,9 @@ fn a_secondary_gives_a_token_and_hands_both_connections_to_its_worker() {
     assert!(keep);
     let Some(Answer::Token(token)) = bench.answer_to(first) else { panic!("{:?}", bench.actions) };
     let second = bench.token(B, token);
-    let Some(Action::Serve { worker, from, asks, answers, resuid, .. }) = bench.actions.last() else {
+    let Some(Action::Serve { worker, from, asks, answers, resuid, .. }) =
+        bench.actions.iter().find(|action| matches!(action, Action::Serve { .. }))
+    else {
         panic!("{:?}", bench.actions)
     };
     assert_eq!((*worker, from, *asks, *answers, *resuid), (bench.worker(), &address(B), first, second, 7));
@@ -44,12 +46,12 @@ fn a_primary_yields_to_one_with_an_equal_or_lower_number_when_its_resource_is_st
         let mut bench = daemon_after(previous, Role::Primary);
         let conn = bench.handshake(B, priority);
         assert_eq!(bench.role(), previous);
-        assert!(matches!(&bench.orders()[..], [Order::End { .. }]));
+        assert!(bench.has_left() && !bench.runs());
         assert_eq!(bench.answer_to(conn), None, "not before the worker has stopped it");
         bench.wait(s(1));
         bench.worker_ends();
         assert!(matches!(bench.answer_to(conn), Some(Answer::Token(_))));
-        assert_eq!(bench.started()[0].1.changed_from, Some(Role::Primary));
+        assert_eq!(bench.started()[0].1.changed_from(), Some(Role::Primary));
     }
 }
 

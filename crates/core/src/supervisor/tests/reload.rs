@@ -1,6 +1,7 @@
 //! What new settings change for one resource.
 
 use super::*;
+use crate::hooks::Hook;
 
 fn changed() -> Event {
     Event::Reloaded { changes: "1 changed (r), 0 as before".to_string() }
@@ -23,7 +24,7 @@ fn new_settings_go_to_the_worker_which_goes_on() {
     let worker = bench.worker();
     bench.reload(config("timeout 3"));
     assert_eq!(bench.told(), [Event::Reconfigured { restart: false, after_pause: false }, changed()]);
-    assert!(matches!(&bench.orders()[..], [Order::Reconfigure(settings)] if settings.timeout == s(3)));
+    assert_eq!(bench.guardian().resource().timeout, s(3));
     assert_eq!(bench.worker(), worker);
 }
 
@@ -31,26 +32,31 @@ fn new_settings_go_to_the_worker_which_goes_on() {
 fn one_that_had_a_longer_heartbeat_is_not_taken_for_stuck() {
     for (role, limit) in [(Role::Primary, s(3)), (Role::Secondary, s(3)), (Role::Watchdog, s(6))] {
         let mut bench = daemon_with(role, "heartbeat_interval 600");
-        bench.worker_begins();
+        bench.on("b", |b| b.is(Role::Primary, State::Run));
         bench.wait(s(500));
         bench.take();
         bench.reload(config("heartbeat_interval 1"));
         bench.wait(limit - ms(1));
-        assert_eq!(bench.told(), [Event::Reconfigured { restart: false, after_pause: false }, changed()], "{role}");
+        assert!(bench.told().contains(&changed()));
+        assert!(
+            !bench.told().iter().any(|event| matches!(event, Event::WorkerStuck { .. } | Event::WorkerKilled(_))),
+            "{role}"
+        );
     }
 }
 
 #[test]
 fn a_new_script_ends_the_worker_with_the_old_one_and_starts_it_with_the_new_one() {
     for role in [Role::Primary, Role::Secondary, Role::Watchdog] {
-        let mut bench = daemon(role);
+        let mut bench = DaemonBench::new("").hanging(Hook::Status).in_role(role);
         bench.reload(config("exec /other"));
-        assert_eq!(bench.told(), [Event::Reconfigured { restart: true, after_pause: false }, changed()]);
+        assert_eq!(bench.decided(), [Event::Reconfigured { restart: true, after_pause: false }, changed()]);
         // The next worker has another script, which does not find what this one may leave.
-        assert!(matches!(&bench.orders()[..], [Order::Leave { .. }]));
+        bench.go_on();
+        assert_eq!(bench.calls(Hook::Stop), usize::from(role != Role::Watchdog));
         bench.worker_ends();
         let started = &bench.started()[0].1;
-        assert_eq!((started.role, started.changed_from, &started.resource.exec), (role, None, &"/other".into()));
+        assert_eq!((started.role, started.changed_from(), &started.resource.exec), (role, None, &"/other".into()));
     }
 }
 
@@ -63,10 +69,9 @@ fn who_asks_is_told_what_it_stops_here() {
         (config("timeout 3"), "1 changed (r), 0 as before"),
     ] {
         let mut bench = daemon(Role::Primary);
-        report(&mut bench, State::Run);
         bench.take();
         bench.reload(next);
-        assert_eq!(bench.told().last(), Some(&Event::Reloaded { changes: told.to_string() }));
+        assert_eq!(bench.decided().last(), Some(&Event::Reloaded { changes: told.to_string() }));
     }
 }
 

@@ -1,15 +1,15 @@
 //! Which role a resource has, and what a change of it starts and ends.
 
 use super::*;
+use crate::hooks::Hook;
 
 #[test]
 fn a_worker_runs_in_every_role_but_init_from_the_moment_the_role_is_set() {
     for role in [Role::Primary, Role::Secondary, Role::Watchdog] {
         let mut bench = DaemonBench::new("");
         bench.set_role(role);
-        let [(_, assignment)] = &bench.started()[..] else { panic!("{:?}", bench.actions) };
-        assert_eq!((assignment.role, assignment.changed_from), (role, Some(Role::Init)));
-        assert_eq!(assignment.replaces, None);
+        let [(_, charge)] = &bench.started()[..] else { panic!("{:?}", bench.actions) };
+        assert_eq!((charge.role, charge.changed_from()), (role, Some(Role::Init)));
     }
     assert_eq!(DaemonBench::new("").started().len(), 0);
 }
@@ -27,19 +27,16 @@ fn the_worker_of_the_old_role_ends_before_the_new_one_starts() {
         if old == new || old == Role::Init {
             continue;
         }
-        let mut bench = daemon(old);
+        let mut bench = DaemonBench::new("").hanging(Hook::Status).in_role(old);
         bench.set_role(new);
         assert_eq!((bench.role(), bench.started().len()), (new, 0), "{old} {new}");
         // After a secondary, nobody but a primary looks for what it could not stop.
         let leaves = old == Role::Secondary && new != Role::Primary;
-        match &bench.orders()[..] {
-            [Order::Leave { .. }] => assert!(leaves, "{old} {new}"),
-            [Order::End { .. }] => assert!(!leaves, "{old} {new}"),
-            orders => panic!("{old} {new}: {orders:?}"),
-        }
+        bench.go_on();
+        assert_eq!(bench.calls(Hook::Stop), usize::from(leaves || old == Role::Primary), "{old} {new}");
         bench.worker_ends();
-        let [(_, assignment)] = &bench.started()[..] else { panic!("{old} {new}: {:?}", bench.actions) };
-        assert_eq!((assignment.role, assignment.changed_from), (new, Some(old)));
+        let [(_, charge)] = &bench.started()[..] else { panic!("{old} {new}: {:?}", bench.actions) };
+        assert_eq!((charge.role, charge.changed_from()), (new, Some(old)));
     }
 }
 
@@ -60,11 +57,11 @@ fn the_last_of_several_quick_changes_counts() {
     for role in [Role::Secondary, Role::Init, Role::Watchdog, Role::Secondary] {
         bench.set_role(role);
     }
-    assert_eq!((bench.orders().len(), bench.started().len()), (1, 0));
+    assert_eq!((bench.calls(Hook::Stop), bench.started().len()), (1, 0));
     bench.worker_ends();
     let started = bench.started();
     assert_eq!(started.len(), 1);
-    assert_eq!((started[0].1.role, started[0].1.changed_from), (Role::Secondary, Some(Role::Primary)));
+    assert_eq!((started[0].1.role, started[0].1.changed_from()), (Role::Secondary, Some(Role::Primary)));
 }
 
 #[test]
@@ -73,7 +70,7 @@ fn a_change_there_and_back_is_not_told_to_the_script() {
     bench.set_role(Role::Secondary);
     bench.set_role(Role::Primary);
     bench.worker_ends();
-    assert_eq!((bench.started()[0].1.role, bench.started()[0].1.changed_from), (Role::Primary, None));
+    assert_eq!((bench.started()[0].1.role, bench.started()[0].1.changed_from()), (Role::Primary, None));
 }
 
 #[test]
@@ -89,7 +86,7 @@ fn after_init_is_told_nothing_runs() {
 
 #[test]
 fn a_worker_that_does_not_end_is_killed_after_all_that_it_may_still_do() {
-    let mut bench = daemon(Role::Primary);
+    let mut bench = DaemonBench::new("").late().in_role(Role::Primary);
     bench.set_role(Role::Init);
     let id = bench.worker();
     // Three times stop (10 s) and status (5 s) with 4 s of grace each and a pause of 1 s, then two hooks of 20 s with 4 s.

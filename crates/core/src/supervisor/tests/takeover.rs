@@ -1,10 +1,18 @@
 //! When complaints make a secondary take over.
 
 use super::*;
+use crate::daemon::Loss;
+use crate::hooks::Hook;
+use crate::originals::OriginalInput;
+use crate::tenure::SessionId;
+
+fn breaks(bench: &mut DaemonBench, link: SessionId) {
+    bench.give(Input::Original(bench.worker(), OriginalInput::PrimaryLost { link, why: "reset".to_string() }));
+}
 
 #[test]
 fn it_needs_more_complaints_than_the_count() {
-    let mut bench = daemon(Role::Secondary);
+    let mut bench = daemon(Role::Secondary).hanging(Hook::Complain);
     complain(&mut bench, 3);
     assert_eq!((bench.role(), bench.told().len()), (Role::Secondary, 3));
     complain(&mut bench, 1);
@@ -13,7 +21,7 @@ fn it_needs_more_complaints_than_the_count() {
         bench.told().last(),
         Some(Event::RoleChanged { reason: RoleReason::Takeover { complaints: 4 }, .. })
     ));
-    assert!(matches!(bench.orders().last(), Some(Order::End { hurry: true, .. })));
+    assert!(bench.within(s(1), DaemonBench::has_left), "a script that is slow to take note is not waited for");
 }
 
 #[test]
@@ -41,7 +49,7 @@ fn only_a_secondary_takes_over() {
 fn the_script_of_the_secondary_hears_of_each_complaint() {
     let mut bench = daemon(Role::Secondary);
     complain(&mut bench, 2);
-    assert_eq!(bench.orders(), [Order::Complaint, Order::Complaint]);
+    assert_eq!(bench.calls(Hook::Complain), 2);
 }
 
 #[test]
@@ -57,12 +65,12 @@ fn a_connection_from_a_primary_clears_the_complaints_and_forbids_it() {
 fn complaints_that_came_long_before_the_connection_broke_do_not_count() {
     let mut bench = daemon(Role::Secondary);
     let link = bench.connect(B, 100);
-    for _ in 0..10 {
+    for seq in 1..=10 {
+        bench.give(Input::Original(bench.worker(), OriginalInput::Heartbeat { link, seq }));
         complain(&mut bench, 1);
         bench.wait(s(1));
     }
-    let worker = bench.worker();
-    bench.give(Input::Worker(worker, Finding::PrimaryGone(link)));
+    breaks(&mut bench, link);
     // Of those before, only that of the last heartbeat counts.
     complain(&mut bench, 2);
     assert_eq!(bench.role(), Role::Secondary);
@@ -74,22 +82,21 @@ fn complaints_that_came_long_before_the_connection_broke_do_not_count() {
 fn the_remote_whose_connection_was_lost_is_replaced() {
     let mut bench = daemon(Role::Secondary);
     let link = bench.connect(C, 100);
-    let worker = bench.worker();
-    bench.give(Input::Worker(worker, Finding::PrimaryGone(link)));
+    breaks(&mut bench, link);
     complain(&mut bench, 4);
-    bench.take();
+    bench.on("c", |c| c.is_mute = true);
     bench.worker_ends();
-    assert_eq!(bench.started()[0].1.replaces, Some(address(C)));
+    assert!(bench.runs(), "its answer is not waited for");
 }
 
 #[test]
 fn a_remote_whose_connection_ended_with_our_own_worker_is_not_taken_for_dead() {
     let mut bench = daemon(Role::Secondary);
     bench.connect(B, 100);
-    bench.take();
+    bench.on("b", |b| b.is_mute = true);
     bench.set_role(Role::Primary);
     bench.worker_ends();
-    assert_eq!(bench.started()[0].1.replaces, None);
+    assert!(!bench.runs(), "its answer is waited for");
 }
 
 #[test]
@@ -97,8 +104,7 @@ fn the_loss_of_a_connection_that_has_been_replaced_changes_nothing() {
     let mut bench = daemon(Role::Secondary);
     let old = bench.connect(B, 100);
     bench.connect(C, 100);
-    let worker = bench.worker();
-    bench.give(Input::Worker(worker, Finding::PrimaryGone(old)));
+    breaks(&mut bench, old);
     complain(&mut bench, 9);
     assert_eq!((bench.role(), stays(&bench)), (Role::Secondary, Some(StaysSecondary::Connected)));
 }
@@ -126,7 +132,7 @@ fn complaints_that_came_while_it_became_secondary_do_not_count() {
 #[test]
 fn after_failed_starts_it_holds_off_for_the_complaint_interval() {
     let mut bench = daemon_with(Role::Primary, "complaint_interval 30");
-    bench.worker_exits(WorkerExit::Farewell(Farewell::GaveUp(GiveUp::StartsFailed(5))));
+    bench.gives_up();
     assert_eq!(bench.role(), Role::Secondary);
     bench.wait(s(30) - ms(1));
     complain(&mut bench, 9);
@@ -139,7 +145,7 @@ fn after_failed_starts_it_holds_off_for_the_complaint_interval() {
 #[test]
 fn an_operator_ends_the_hold_off() {
     let mut bench = daemon(Role::Primary);
-    bench.worker_exits(WorkerExit::Farewell(Farewell::GaveUp(GiveUp::StartsFailed(5))));
+    bench.gives_up();
     bench.set_role(Role::Init);
     bench.set_role(Role::Secondary);
     bench.worker_ends();
@@ -149,10 +155,13 @@ fn an_operator_ends_the_hold_off() {
 
 #[test]
 fn who_gave_up_for_another_reason_does_not_hold_off() {
-    let outranked = GiveUp::Outranked { remote: B.to_string(), theirs: 1, ours: 100 };
-    for why in [GiveUp::Isolated(s(3)), outranked] {
-        let mut bench = daemon(Role::Primary);
-        bench.worker_exits(WorkerExit::Farewell(Farewell::GaveUp(why)));
+    // Nobody hears it, or a better primary does.
+    for why in [Loss::Failed, Loss::Refused] {
+        let mut bench = DaemonBench::new("lease 10");
+        bench.on("b c", |other| other.away = Some(why("no".to_string())));
+        bench.set_role(Role::Primary);
+        bench.poll(WATCHDOG, RESOURCE);
+        bench.worker_ends_soon();
         assert_eq!(bench.role(), Role::Secondary);
         complain(&mut bench, 4);
         assert_eq!(bench.role(), Role::Primary);

@@ -1,6 +1,10 @@
 //! What follows when a worker ends, hangs or cannot be started.
 
 use super::*;
+use crate::guardian::{Account, Deed};
+use crate::hooks::Hook;
+use crate::originals::OriginalInput;
+use crate::tenure::SessionId;
 
 #[test]
 fn one_that_is_killed_or_ends_with_75_is_started_again_after_a_second() {
@@ -11,21 +15,16 @@ fn one_that_is_killed_or_ends_with_75_is_started_again_after_a_second() {
             bench.wait(s(1) - ms(1));
             assert_eq!((bench.role(), bench.started().len()), (role, 0), "{exit:?}");
             bench.wait(ms(1));
-            assert_eq!((bench.started()[0].1.role, bench.started()[0].1.changed_from), (role, None));
+            assert_eq!((bench.started()[0].1.role, bench.started()[0].1.changed_from()), (role, None));
         }
     }
 }
 
 #[test]
 fn one_that_ends_at_once_again_and_again_does_not_fill_the_log() {
-    let ends_within = |lease: Option<LeaseReport>| {
-        let mut bench = DaemonBench::with_lease("", "");
-        bench.set_role(if lease.is_some() { Role::Primary } else { Role::Secondary });
+    let ends_within = |role| {
+        let mut bench = DaemonBench::with_lease("", "").in_role(role).late();
         let (until, end) = (bench.now + s(3), bench.now + s(600));
-        if let Some(lease) = lease {
-            let lease = LeaseReport { until: Some(until), runs_until: Some(until), ..lease };
-            bench.reports(State::Run, Some(lease));
-        }
         let (mut ends, mut early) = (0, 0);
         let (mut last, mut longest) = (bench.now, Duration::ZERO);
         while bench.now < end {
@@ -40,10 +39,10 @@ fn one_that_ends_at_once_again_and_again_does_not_fill_the_log() {
         }
         (ends, early, longest)
     };
-    let (ends, ..) = ends_within(None);
+    let (ends, ..) = ends_within(Role::Secondary);
     assert!((15..40).contains(&ends), "{ends}");
     // What runs must be stopped before the lease is over, whatever that takes.
-    let (_, early, longest) = ends_within(Some(LeaseReport::default()));
+    let (_, early, longest) = ends_within(Role::Primary);
     assert!(early >= 9, "{early}");
     // Nor does it wait for long afterwards: another node may run it, too.
     assert!(longest <= s(1) + ms(50), "{longest:?}");
@@ -51,7 +50,7 @@ fn one_that_ends_at_once_again_and_again_does_not_fill_the_log() {
 
 #[test]
 fn one_that_cannot_be_started_is_tried_again_after_a_second_and_tells_the_role_then() {
-    let mut bench = daemon(Role::Primary);
+    let mut bench = DaemonBench::new("").late().in_role(Role::Primary);
     for (why, told) in [("no memory", 1), ("no memory", 0), ("no descriptors", 1)] {
         bench.worker_exits(WorkerExit::NotStarted(why.to_string()));
         let events = bench.told();
@@ -59,14 +58,13 @@ fn one_that_cannot_be_started_is_tried_again_after_a_second_and_tells_the_role_t
         assert_eq!(events.len(), told, "the same reason is told once: {events:?}");
         bench.take();
         bench.wait(s(1));
-        assert_eq!(bench.started()[0].1.changed_from, Some(Role::Init));
+        assert_eq!(bench.started()[0].1.changed_from(), Some(Role::Init));
     }
 }
 
 #[test]
 fn one_that_was_started_for_a_last_stop_and_dies_at_once_is_followed_after_a_pause() {
-    let mut bench = daemon(Role::Primary);
-    report(&mut bench, State::Run);
+    let mut bench = daemon(Role::Primary).hanging(Hook::Stop);
     bench.wait(s(60));
     bench.set_role(Role::Init);
     for _ in 0..5 {
@@ -84,7 +82,6 @@ fn any_other_end_leads_back_to_the_previous_role() {
         [(Role::Init, Role::Primary), (Role::Secondary, Role::Primary), (Role::Init, Role::Watchdog)]
     {
         let mut bench = daemon_after(previous, role);
-        report(&mut bench, State::Stopped);
         bench.worker_exits(WorkerExit::Code(70));
         assert_eq!(bench.role(), previous);
     }
@@ -112,46 +109,33 @@ fn news_of_a_worker_that_is_no_more_change_nothing() {
     bench.take();
     bench.give(Input::WorkerExited(old, WorkerExit::Code(70)));
     bench.give(Input::WorkerStarted(old, 4711));
-    bench.give(Input::Worker(old, Finding::PrimaryGone(SessionId(1))));
-    bench.give(Input::Worker(
-        old,
-        Finding::Report(Box::new(Report {
-            state: State::Run,
-            attempts: 9,
-            remotes: Vec::new(),
-            ended: 0,
-            lease: None,
-            lateness: None,
-            statuses: Vec::new(),
-            failures: Vec::new(),
-        })),
-    ));
+    let before = bench.detail();
+    bench.give(Input::Original(old, OriginalInput::PrimaryConnected { link: SessionId(1), from: B.to_string() }));
+    bench.give(Input::Account(old, Account { deeds: vec![Deed::Failed], ..Account::default() }));
     assert!(bench.take().is_empty());
-    assert_eq!(bench.daemon.resources()[0].report(), None);
+    assert_eq!(bench.detail(), before);
 }
 
 #[test]
 fn what_a_dead_primary_has_left_running_is_stopped_when_no_other_worker_will() {
     for role in [Role::Init, Role::Watchdog] {
         let mut bench = daemon(Role::Primary);
-        report(&mut bench, State::Run);
         bench.worker_exits(WorkerExit::Signal(9));
         bench.take();
         bench.set_role(role);
         let [(_, cleaner)] = &bench.started()[..] else { panic!("{:?}", bench.actions) };
         // A secondary never starts it, and one that is told to leave stops what it is not sure of.
-        assert_eq!((cleaner.role, cleaner.changed_from), (Role::Secondary, None));
-        assert!(matches!(bench.orders()[..], [Order::Leave { .. }]));
+        assert_eq!((cleaner.role, cleaner.changed_from()), (Role::Secondary, None));
+        assert!(bench.has_left() && !bench.runs());
         bench.take();
         bench.worker_ends();
-        assert_eq!((bench.started()[0].1.role, bench.started()[0].1.changed_from), (role, Some(Role::Primary)));
+        assert_eq!((bench.started()[0].1.role, bench.started()[0].1.changed_from()), (role, Some(Role::Primary)));
     }
 }
 
 #[test]
 fn what_a_dead_primary_has_left_running_is_stopped_before_the_daemon_exits() {
     let mut bench = daemon(Role::Primary);
-    report(&mut bench, State::Run);
     bench.worker_exits(WorkerExit::Signal(9));
     bench.take();
     bench.give(Input::Stop);
@@ -162,8 +146,7 @@ fn what_a_dead_primary_has_left_running_is_stopped_before_the_daemon_exits() {
 
 #[test]
 fn one_that_dies_while_it_stops_the_resource_is_followed_by_another_and_then_it_is_said_loudly() {
-    let mut bench = daemon(Role::Primary);
-    report(&mut bench, State::Run);
+    let mut bench = daemon(Role::Primary).hanging(Hook::Stop);
     bench.give(Input::Stop);
     for _ in 0..MAX_LAST_WORKERS {
         bench.take();
@@ -172,11 +155,9 @@ fn one_that_dies_while_it_stops_the_resource_is_followed_by_another_and_then_it_
         bench.wait(RESTART_PAUSE - ms(1));
         assert_eq!((bench.started().len(), bench.exits()), (0, false));
         bench.wait(ms(1));
-        let [(id, follower)] = &bench.started()[..] else { panic!("{:?}", bench.actions) };
-        assert_eq!((follower.role, follower.changed_from), (Role::Secondary, None));
-        let leaves =
-            |action: &Action| matches!(action, Action::Order { id: of, order: Order::Leave { .. } } if of == id);
-        assert!(bench.actions.iter().any(leaves));
+        let [(_, follower)] = &bench.started()[..] else { panic!("{:?}", bench.actions) };
+        assert_eq!((follower.role, follower.changed_from()), (Role::Secondary, None));
+        assert_eq!(bench.calls(Hook::Stop), 1);
         assert!(!bench.exits());
     }
     bench.take();
@@ -189,11 +170,10 @@ fn one_that_dies_while_it_stops_the_resource_is_followed_by_another_and_then_it_
 
 #[test]
 fn what_a_reload_could_not_stop_is_not_told_again_at_the_end() {
-    let mut bench = daemon(Role::Primary);
-    report(&mut bench, State::Run);
+    let mut bench = daemon(Role::Primary).hanging(Hook::Stop);
     bench.reload(config_of("resource other { exec /x on a { remote 10.0.0.2 } }"));
     while let Some(worker) = bench.daemon.resources().iter().find_map(Supervisor::worker) {
-        bench.give(Input::WorkerExited(worker, WorkerExit::Signal(9)));
+        bench.exit_of(worker, WorkerExit::Signal(9));
         bench.wait(RESTART_PAUSE);
     }
     assert!(bench.told().contains(&Event::MayStillRun));
@@ -203,8 +183,7 @@ fn what_a_reload_could_not_stop_is_not_told_again_at_the_end() {
 
 #[test]
 fn the_last_worker_is_one_of_three_only_while_the_daemon_or_the_resource_goes() {
-    let mut bench = daemon(Role::Primary);
-    report(&mut bench, State::Run);
+    let mut bench = daemon(Role::Primary).hanging(Hook::Stop);
     bench.set_role(Role::Init);
     for _ in 0..10 {
         bench.take();
@@ -212,6 +191,7 @@ fn the_last_worker_is_one_of_three_only_while_the_daemon_or_the_resource_goes() 
         bench.wait(RESTART_PAUSE);
         assert_eq!((bench.started().len(), bench.started()[0].1.role), (1, Role::Secondary));
     }
+    bench.go_on();
     bench.worker_ends();
     assert_eq!(bench.started().last().unwrap().1.role, Role::Init);
 }
@@ -219,11 +199,10 @@ fn the_last_worker_is_one_of_three_only_while_the_daemon_or_the_resource_goes() 
 /// A primary whose `stop` has failed for the last time, in a role in which nobody looks after the resource.
 fn not_stopped(role: Role) -> DaemonBench {
     let mut bench = daemon(Role::Primary);
-    report(&mut bench, State::Run);
+    bench.fails(Hook::Stop);
     bench.set_role(role);
-    report(&mut bench, State::Failed);
     bench.take();
-    bench.worker_ends();
+    bench.worker_ends_soon();
     bench
 }
 
@@ -236,20 +215,17 @@ fn what_could_not_be_stopped_is_stopped_again_after_growing_pauses_until_that_wo
             assert_eq!(bench.started().len(), 0);
             bench.take();
             bench.wait(ms(1));
-            let [(id, follower)] = &bench.started()[..] else { panic!("{:?}", bench.actions) };
-            assert_eq!((follower.role, follower.changed_from, follower.is_again), (Role::Secondary, None, true));
-            let leaves =
-                |action: &Action| matches!(action, Action::Order { id: of, order: Order::Leave { .. } } if of == id);
-            assert!(bench.actions.iter().any(leaves));
-            report(&mut bench, State::Failed);
+            let [(_, follower)] = &bench.started()[..] else { panic!("{:?}", bench.actions) };
+            assert_eq!((follower.role, follower.changed_from(), follower.is_again), (Role::Secondary, None, true));
+            assert_eq!(bench.calls(Hook::Stop), 1);
             bench.take();
-            bench.worker_ends();
+            bench.worker_ends_soon();
         }
+        bench.host.answers.clear();
         bench.wait(s(8));
-        report(&mut bench, State::Stopped);
         bench.take();
         bench.worker_ends();
-        assert_eq!((bench.started()[0].1.role, bench.started()[0].1.changed_from), (role, Some(Role::Primary)));
+        assert_eq!((bench.started()[0].1.role, bench.started()[0].1.changed_from()), (role, Some(Role::Primary)));
     }
 }
 
@@ -261,7 +237,7 @@ fn what_could_not_be_stopped_is_found_by_the_worker_of_a_role_that_looks_after_i
         bench.set_role(role);
         let [(_, started)] = &bench.started()[..] else { panic!("{:?}", bench.actions) };
         assert_eq!(started.role, role);
-        assert!(bench.orders().is_empty());
+        assert!(!bench.within(s(30), DaemonBench::has_left));
     }
 }
 
@@ -271,18 +247,15 @@ fn what_could_not_be_stopped_is_tried_by_one_more_worker_when_the_daemon_ends() 
     bench.take();
     bench.give(Input::Stop);
     assert_eq!((bench.started().len(), bench.exits()), (1, false));
-    report(&mut bench, State::Failed);
-    bench.worker_ends();
+    bench.worker_ends_soon();
     assert!(bench.exits());
 }
 
 #[test]
 fn a_dead_worker_whose_resource_was_found_stopped_since_needs_no_other() {
     let mut bench = daemon(Role::Primary);
-    report(&mut bench, State::Run);
     bench.worker_exits(WorkerExit::Signal(9));
     bench.set_role(Role::Secondary);
-    report(&mut bench, State::Stopped);
     bench.take();
     bench.set_role(Role::Init);
     bench.worker_ends();

@@ -2,41 +2,30 @@
 
 use super::*;
 use crate::daemon::Input;
-use crate::event::GiveUp;
-use crate::lease::{Ask, FOR_EVER, Kind};
-use crate::supervisor::WorkerExit;
-use crate::tenure::finding::Finding;
-use crate::tenure::{Farewell, LeaseReport};
-use crate::testing::lease::alone;
+use crate::hooks::Exit;
+use crate::hooks::Hook;
+use crate::lease::{Ask, Kind};
 use crate::testing::{DaemonBench, RESOURCE, s};
 use crate::time::Duration;
 use crate::wire::peer::Said;
 use crate::wire::request::Request;
 
-fn lease(bench: &DaemonBench, in_reach: u32) -> LeaseReport {
-    let holds = bench.role() == Role::Primary && in_reach > 1;
-    let waits = (bench.role() == Role::Primary && !holds).then(|| "waiting for votes".to_string());
-    LeaseReport {
-        epoch: holds.then_some(7),
-        until: holds.then(|| bench.now + s(3)),
-        in_reach,
-        votes: if holds { in_reach } else { 0 },
-        voters: 3,
-        waits,
-        others: crate::fence::Testimony::default(),
-        ..LeaseReport::default()
+/// With so many nodes in reach, and a script that brings it as near to this state as the role lets it.
+fn of(role: Role, state: State, in_reach: usize) -> DaemonBench {
+    let mut bench = DaemonBench::with_lease("", "").without(["b c", "c", ""][in_reach - 1]);
+    bench.on("b c", |other| other.says.epoch = 6);
+    match state {
+        State::Run => {}
+        State::Starting => bench.host.hangs = Some(Hook::Start),
+        State::Stopping => bench = bench.running().hanging(Hook::Stop),
+        State::Failed => {
+            bench = bench.running();
+            bench.fails(Hook::Stop);
+        }
+        State::Unknown => bench.host.hangs = Some(Hook::Status),
+        _ => bench.fails(Hook::Start),
     }
-}
-
-fn of(role: Role, state: State, in_reach: u32) -> DaemonBench {
-    let mut bench = DaemonBench::with_lease("", "");
-    bench.set_role(role);
-    if role != Role::Init {
-        let lease = lease(&bench, in_reach);
-        bench.reports(state, Some(lease));
-    }
-    bench.take();
-    bench
+    bench.in_role(role)
 }
 
 fn explained(bench: &DaemonBench) -> Explanation {
@@ -93,27 +82,22 @@ fn a_node_that_has_left_the_file_is_not_said_to_take_over() {
 
 #[test]
 fn a_resource_that_ends_again_and_again_is_said_not_to_stay_up_with_its_last_words() {
-    use crate::failures::Failure;
-    use crate::hooks::{Exit, Hook, Outcome};
-    let mut bench = of(Role::Primary, State::Run, 3);
+    let mut bench = DaemonBench::made_of("process /bin/webd");
+    bench.on("b c", |other| other.says.role = Role::Watchdog);
+    bench.set_role(Role::Primary);
     let words = "process /bin/webd: /bin/webd has ended; its last words: Address already in use; all of them: /x.log";
-    let parts = Vec::from([words.to_string()]);
-    let end = Failure {
-        hook: Hook::Status,
-        outcome: Outcome::Ended(Exit::Code(1)),
-        output: parts.clone(),
-        parts,
-        is_end: true,
-    };
-    let (id, lease) = (bench.worker(), lease(&bench, 3));
-    let report = crate::testing::lease::report_of(State::Run, Some(lease));
-    let report = crate::tenure::Report { ended: 34, failures: Vec::from([end]), ..report };
-    bench.give(Input::Worker(id, Finding::Report(alloc::boxed::Box::new(report))));
+    for _ in 0..34 {
+        bench.answers(Hook::Status, Exit::Code(1), &[words]);
+        bench.host.hangs = Some(Hook::Start);
+        bench.wait(s(1));
+        bench.host.answers.clear();
+        bench.go_on();
+    }
     let Explanation { why, script, .. } = explained(&bench);
     assert!(why[0].starts_with("r does not stay up: it has ended by itself 34 times"), "{why:?}");
     says(&script, words);
     assert_eq!(bench.line("script").as_deref(), Some(&*format!("status: {words}")));
-    let detail = crate::told::status::detail(bench.now, &bench.daemon.resources()[0], None);
+    let detail = bench.detail();
     let first = &detail.troubles[0];
     assert!(first.is_grave && first.text.starts_with("does not stay up"), "{first:?}");
     let headline = crate::told::headline::headline(bench.daemon.resources());
@@ -122,15 +106,12 @@ fn a_resource_that_ends_again_and_again_is_said_not_to_stay_up_with_its_last_wor
 
 #[test]
 fn a_part_that_is_missing_is_not_taken_for_a_status_that_has_said_nothing() {
-    use crate::hooks::{Exit, Hook, Outcome};
-    let mut bench = of(Role::Primary, State::Unknown, 3);
+    let mut bench = DaemonBench::made_of("address 192.0.2.9/24").hanging(Hook::Status);
+    bench.on("b", |b| b.says.state = State::Run);
+    bench.set_role(Role::Primary);
     says(&explained(&bench).why, "`status` has not said");
-    let parts = Vec::from(["address 192.0.2.9/24: does not run".to_string()]);
-    let (hook, outcome) = (Hook::Status, Outcome::Ended(Exit::Code(2)));
-    let failures = Vec::from([crate::failures::Failure { hook, outcome, output: parts.clone(), parts, is_end: false }]);
-    let report = crate::testing::lease::report_of(State::Unknown, Some(lease(&bench, 3)));
-    let report = alloc::boxed::Box::new(crate::tenure::Report { failures, ..report });
-    bench.give(Input::Worker(bench.worker(), Finding::Report(report)));
+    bench.answers(Hook::Status, Exit::Code(2), &["address 192.0.2.9/24: does not run"]);
+    bench.go_on();
     says(&explained(&bench).why, "A part of r is not as it should be");
 }
 
@@ -160,8 +141,8 @@ fn a_pause_is_said_first_with_what_it_means_and_how_it_ends() {
         "Only 0 of 3 nodes keep their votes for a, and 2 are needed: do not stop hastmon there",
     );
     says(&explained(&bench).paused, "hastmonctl resume r on any node ends it.");
-    let kept = LeaseReport { until: Some(FOR_EVER), runs_until: Some(FOR_EVER), kept: 2, ..lease(&bench, 3) };
-    bench.reports(State::Run, Some(kept));
+    bench.lose("c", "no answer");
+    bench.wait(s(1));
     let Explanation { paused, why, change, .. } = explained(&bench);
     says(&paused, "2 of 3 nodes keep their votes for a: hastmon may be stopped there and leaves r running");
     says(&why, "holds the lease: epoch 7, 2 of 3 votes are kept for it without end");
@@ -208,7 +189,7 @@ fn a_vote_that_is_kept_after_the_pause_says_whom_to_bring_back() {
 #[test]
 fn a_primary_without_votes_says_what_it_waits_for() {
     let Explanation { why, change, .. } = explained(&of(Role::Primary, State::Stopped, 1));
-    says(&why, "It is not started: waiting for votes.");
+    says(&why, "It is not started: waiting for votes: 1 of 3 nodes in reach, needs 2.");
     says(&change, "More nodes in reach: 1 of 3 nodes are in reach, and 2 are needed.");
 }
 
@@ -242,10 +223,9 @@ fn what_a_pause_has_left_running_is_not_said_to_run_nowhere() {
     bench.beat(b, 2, State::Run, Some(Ask { kept: true, ..DaemonBench::ask_of("b", Kind::Vote, 4) }));
     bench.give(Input::Gone { conn: b, why: None });
     let told = |bench: &mut DaemonBench, why: &str| {
-        let missing = Vec::from([("b".to_string(), why.to_string())]);
-        let lease = LeaseReport { missing, ..lease(bench, 2) };
-        bench.reports(State::Stopped, Some(lease));
-        let troubles = crate::told::status::detail(bench.now, &bench.daemon.resources()[0], None).troubles;
+        bench.lose("b", why);
+        bench.wait(s(1));
+        let troubles = bench.detail().troubles;
         troubles.into_iter().map(|trouble| (trouble.is_grave, trouble.text)).collect::<Vec<_>>()
     };
     let off = told(&mut bench, "hastmon does not run there (connection refused): start it");
@@ -266,9 +246,8 @@ fn the_end_of_a_pause_is_said_to_turn_a_missing_primary_off_where_it_does() {
         pause(&mut bench, None);
         bench.beat(b, 2, State::Run, Some(Ask { kept: true, ..DaemonBench::ask_of("b", Kind::Vote, 4) }));
         bench.give(Input::Gone { conn: b, why: None });
-        let missing = Vec::from([("b".to_string(), "that host does not answer (timed out)".to_string())]);
-        let lease = LeaseReport { missing, ..lease(&bench, 2) };
-        bench.reports(State::Stopped, Some(lease));
+        bench.lose("b", "that host does not answer (timed out)");
+        bench.wait(s(1));
         let explained = explained(&bench);
         says(&explained.paused, told);
         assert_eq!(explained.why.iter().any(|why| why.contains("--force")), fence.is_empty(), "{:?}", explained.why);
@@ -277,7 +256,7 @@ fn the_end_of_a_pause_is_said_to_turn_a_missing_primary_off_where_it_does() {
 
 /// What `status` says is wrong, and whether the resource may run unseen.
 fn troubles(bench: &DaemonBench) -> (bool, Vec<String>) {
-    let detail = crate::told::status::detail(bench.now, &bench.daemon.resources()[0], None);
+    let detail = bench.detail();
     (detail.is_unsure, detail.troubles.into_iter().map(|trouble| trouble.text).collect())
 }
 
@@ -288,8 +267,8 @@ fn a_node_that_is_cut_off_does_not_say_that_nothing_runs() {
     assert_eq!(troubles(&bench).1[0], "not known here whether it runs elsewhere");
     says(&explained(&bench).why, "a does not know whether r runs elsewhere: no primary is connected to it, and 1 of 3");
     // It has a majority with c, whose vote is renewed by b.
-    let lease = LeaseReport { others: crate::fence::Testimony::of_holder("b"), ..lease(&bench, 2) };
-    bench.reports(State::Stopped, Some(lease));
+    bench.on("c", |c| c.is_bound_to("b"));
+    bench.regain("c");
     assert!(troubles(&bench).0);
     assert_eq!(troubles(&bench).1[0], "may run on b, which had the lease last and is not heard here");
     says(
@@ -322,10 +301,9 @@ fn a_primary_that_is_connected_and_does_not_run_it_is_named() {
 #[test]
 fn a_primary_that_others_have_taken_out_of_their_file_does_not_say_that_nobody_takes_over() {
     let mut bench = of(Role::Primary, State::Run, 3);
+    bench.on("b c", |other| other.says.role = Role::Init);
     says(&explained(&bench).change, "if a fails, nobody takes over");
-    let in_force = ["b", "c"].map(|node| (node.to_string(), 0)).into();
-    let lease = LeaseReport { in_force, ..lease(&bench, 3) };
-    bench.reports(State::Run, Some(lease));
+    bench.on("b c", |other| other.says.role = Role::Secondary);
     let change = explained(&bench).change;
     says(&change, "No secondary calls a, but b and c can be reached. Either the file there does not have a any more");
     says(&change, "If a fails, one of them may take over");
@@ -336,9 +314,6 @@ fn a_primary_that_others_have_taken_out_of_their_file_does_not_say_that_nobody_t
 fn a_primary_that_was_taken_out_of_the_file_is_named_to_who_asks_for_the_resource() {
     let mut bench = of(Role::Secondary, State::Stopped, 2);
     bench.peer("c", Role::Primary, 100, State::Run);
-    let voters = crate::lease::Voters::new(["a", "b", "c"].map(String::from)).digest();
-    let lease = LeaseReport { in_force: Vec::from([("b".to_string(), voters)]), ..lease(&bench, 2) };
-    bench.reports(State::Stopped, Some(lease));
     bench.reload(crate::testing::lease::lease_config(&["b"], "", ""));
     assert_eq!(bench.daemon.resources()[0].settings().nodes, ["a", "b"]);
     let told = refusal(bench.now, &bench.daemon.resources()[0], "no primary is connected".to_string());
@@ -396,15 +371,12 @@ fn a_secondary_says_after_which_silence_it_takes_over_and_does() {
     for (count, limit) in [(3, s(3)), (0, s(2)), (7, s(7))] {
         let mut bench = DaemonBench::with_lease("", &format!("complaint_count {count}"));
         bench.set_role(Role::Secondary);
-        bench.worker_begins();
-        let lease = lease(&bench, 3);
-        bench.reports(State::Stopped, Some(lease));
         says(&explained(&bench).change, &format!("takes over when it has heard no primary for {limit:?}"));
-        bench.take();
+        bench.on("b c", |other| other.refuses = Some(crate::lease::Refusal::NotRecorded));
         bench.wait(limit - Duration::from_nanos(1));
-        assert!(!bench.is_told_to_stand(), "{count}");
+        assert!(!bench.stands(), "{count}");
         bench.wait(Duration::from_nanos(1));
-        assert!(bench.is_told_to_stand(), "{count}");
+        assert!(bench.stands(), "{count}");
         says(&explained(&bench).change, "No primary is heard: a takes over as soon as a majority has free votes");
     }
 }
@@ -423,7 +395,7 @@ fn a_connected_primary_is_said_to_keep_it_secondary_and_so_is_the_operators_choi
 fn who_holds_off_after_starts_in_vain_names_the_command_that_ends_that_and_it_does() {
     let mut bench = of(Role::Primary, State::Stopped, 3);
     says(&explained(&bench).change, "unless an operator wants it there. On a: hastmonctl role primary r.");
-    bench.worker_exits(WorkerExit::Farewell(Farewell::GaveUp(GiveUp::StartsFailed(5))));
+    bench.gives_up();
     let now = "type on a: hastmonctl role primary r.";
     says(&explained(&bench).change, now);
     bench.set_role(Role::Primary);
@@ -435,11 +407,9 @@ fn who_holds_off_after_starts_in_vain_names_the_command_that_ends_that_and_it_do
 #[test]
 fn a_primary_whose_daemon_is_dead_is_heard_and_not_said_to_be_out_of_reach() {
     let mut bench = DaemonBench::with_lease("", "");
+    bench.lose("b c", "nothing listens");
     bench.set_role(Role::Secondary);
     bench.peer("b", Role::Primary, 100, State::Run);
-    let missing = ["b", "c"].map(|node| (node.to_string(), "nothing listens".to_string())).into();
-    let lease = LeaseReport { missing, ..lease(&bench, 1) };
-    bench.reports(State::Stopped, Some(lease));
     let Explanation { protection, change, .. } = explained(&bench);
     says(&change, "b is primary and connected to a: as long as it is, a stays secondary.");
     says(&protection, "b is heard, but does not answer: nothing listens.");
@@ -479,13 +449,12 @@ fn a_node_whose_file_differs_is_named_with_the_setting_until_it_has_the_same() {
 /// After a power cut of both, say: it has the other one turned off only when it has heard it since.
 #[test]
 fn one_of_two_hosts_promises_to_have_the_other_one_turned_off_only_when_it_does() {
-    let mut bench = DaemonBench::bound_to_b("fence /off", s(64), true);
-    bench.reports(State::Stopped, Some(alone()));
+    let mut bench = DaemonBench::bound_to_b("fence /off", s(64), true).without("b").in_role(Role::Secondary);
     says(&explained(&bench).why, "a keeps its vote for b, until b is back, gives it back or is fenced");
+    bench.regain("b");
     let b = bench.peer("b", Role::Primary, 100, State::Run);
-    bench.reports(State::Stopped, Some(crate::testing::lease::with_partner()));
     bench.give(Input::Gone { conn: b, why: None });
-    bench.reports(State::Stopped, Some(alone()));
+    bench.lose("b", "no answer");
     says(&explained(&bench).why, "a has b turned off by the fence script first");
     says(&explained(&bench).protection, "must have both votes (a, b), or have had the other host turned off");
 }

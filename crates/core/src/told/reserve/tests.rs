@@ -5,25 +5,17 @@ use crate::daemon::Input;
 use crate::fitness::Unfit;
 use crate::lease::Voters;
 use crate::lease::record::Record;
-use crate::tenure::LeaseReport;
-use crate::testing::lease::{lease_config, lease_reaching};
+use crate::testing::lease::lease_config;
 use crate::testing::{DaemonBench, RESOURCE};
 use crate::time::Duration;
 use crate::types::State;
 use crate::wire::request::Request;
 
-fn lease(missing: &[(&str, &str)], unfit: Vec<(String, Unfit)>) -> LeaseReport {
-    let is_there = |node: &&str| missing.iter().all(|(missing, _)| missing != node);
-    let reached: Vec<&str> = ["b", "c"].into_iter().filter(is_there).collect();
-    let missing = missing.iter().map(|(node, why)| (node.to_string(), why.to_string())).collect();
-    LeaseReport { epoch: Some(7), votes: 2, unfit, missing, ..lease_reaching(&reached) }
-}
-
-fn cluster(b: Option<Role>, lease: LeaseReport) -> DaemonBench {
+fn cluster(b: Option<Role>, missing: &[(&str, &str)]) -> DaemonBench {
     let mut bench = DaemonBench::with_lease("", "");
+    missing.iter().for_each(|(node, why)| bench.lose(node, why));
     bench.set_role(Role::Primary);
-    let has_c = lease.missing.iter().all(|(node, _)| node != "c");
-    bench.reports(State::Run, Some(lease));
+    let has_c = missing.iter().all(|(node, _)| *node != "c");
     b.into_iter().for_each(|role| _ = bench.peer("b", role, 100, State::Stopped));
     if has_c {
         bench.peer("c", Role::Watchdog, 100, State::Run);
@@ -37,20 +29,16 @@ fn of(bench: &DaemonBench) -> (u32, Vec<String>) {
     (reserve.may_fail, reserve.lacking.iter().map(|of| format!("{} {}", of.node, of.in_words())).collect())
 }
 
-fn says(node: &str, unfit: Unfit) -> Vec<(String, Unfit)> {
-    Vec::from([(node.to_string(), unfit)])
-}
-
 #[test]
 fn with_all_nodes_any_one_may_fail() {
-    let bench = cluster(Some(Role::Secondary), lease(&[], Vec::new()));
+    let bench = cluster(Some(Role::Secondary), &[]);
     assert_eq!(of(&bench), (1, Vec::new()));
     assert_eq!(bench.line("lacks"), None);
 }
 
 #[test]
 fn a_node_that_is_off_leaves_nothing_in_reserve_and_is_named_with_the_reason() {
-    let bench = cluster(Some(Role::Secondary), lease(&[("c", "Connection refused")], Vec::new()));
+    let bench = cluster(Some(Role::Secondary), &[("c", "Connection refused")]);
     assert_eq!(of(&bench), (0, Vec::from(["c is not in reach: Connection refused".to_string()])));
     assert_eq!(bench.line("lacks").as_deref(), Some("c is not in reach: Connection refused"));
 }
@@ -59,27 +47,29 @@ fn a_node_that_is_off_leaves_nothing_in_reserve_and_is_named_with_the_reason() {
 fn votes_alone_are_not_enough_when_nobody_would_take_over() {
     let why = "unit nginx: there is no such unit";
     let unfit = Unfit { takeover: Some(why.to_string()), ..Unfit::default() };
-    let bench = cluster(Some(Role::Secondary), lease(&[], says("b", unfit)));
+    let mut bench = cluster(Some(Role::Secondary), &[]);
+    bench.on("b", |b| b.says.unfit = unfit.clone());
     assert_eq!(of(&bench), (0, Vec::from([format!("b would not take over: {why}")])));
-    let troubles = crate::told::status::detail(bench.now, &bench.daemon.resources()[0], None).troubles;
+    let troubles = bench.detail().troubles;
     assert!(troubles.iter().any(|trouble| trouble.text == format!("b would not take over: {why}")), "{troubles:?}");
-    let bench = cluster(Some(Role::Init), lease(&[], Vec::new()));
+    let bench = cluster(Some(Role::Init), &[]);
     let told = "b has the role init: hastmonctl role secondary r there";
     assert_eq!(of(&bench), (0, Vec::from([told.to_string()])));
 }
 
 #[test]
 fn a_standby_that_was_given_the_role_init_is_named_though_no_worker_of_it_calls() {
-    let idle = LeaseReport { idle: Vec::from(["b".to_string()]), ..lease(&[], Vec::new()) };
-    let bench = cluster(None, idle.clone());
+    let mut bench = cluster(None, &[]);
+    bench.on("b", |b| b.says.role = Role::Init);
     let told = "b has the role init: hastmonctl role secondary r there";
     assert_eq!(of(&bench), (0, Vec::from([told.to_string()])));
     assert_eq!(bench.line("lacks").as_deref(), Some(told));
-    let detail = crate::told::status::detail(bench.now, &bench.daemon.resources()[0], None);
+    let detail = bench.detail();
     assert!(detail.troubles.iter().any(|trouble| trouble.text == told), "{:?}", detail.troubles);
     assert_eq!(detail.nodes[1].role, Some(Role::Init), "it is there, and `check` does not miss it");
     // Beside one that takes over it may be meant to be so.
-    let mut bench = cluster(None, LeaseReport { idle: Vec::from(["c".to_string()]), ..idle });
+    let mut bench = cluster(None, &[]);
+    bench.on("c", |c| c.says.role = Role::Init);
     bench.peer("b", Role::Secondary, 100, State::Stopped);
     assert_eq!(of(&bench).1, [""; 0]);
 }
@@ -87,14 +77,16 @@ fn a_standby_that_was_given_the_role_init_is_named_though_no_worker_of_it_calls(
 #[test]
 fn a_node_in_reach_that_gives_no_vote_counts_for_nothing() {
     let unfit = Unfit { vote: Some("it cannot write its vote to disk".to_string()), ..Unfit::default() };
-    let (may_fail, lacking) = of(&cluster(Some(Role::Secondary), lease(&[], says("c", unfit))));
+    let mut bench = cluster(Some(Role::Secondary), &[]);
+    bench.on("c", |c| c.says.unfit = unfit.clone());
+    let (may_fail, lacking) = of(&bench);
     assert_eq!((may_fail, lacking[0].as_str()), (0, "c gives no vote: it cannot write its vote to disk"));
 }
 
 #[test]
 fn a_node_that_calls_and_refuses_connections_may_need_the_file_from_here() {
     let why = "hastmon does not run there (connection refused): start it";
-    let bench = cluster(Some(Role::Secondary), lease(&[("b", why)], Vec::new()));
+    let bench = cluster(Some(Role::Secondary), &[("b", why)]);
     let told = of(&bench).1.remove(0);
     assert!(told.starts_with("b is heard, but does not answer: connection refused. Either its file"), "{told}");
     assert!(told.contains("hastmonctl reload there; or hastmon does not run there: start it"), "{told}");
@@ -102,7 +94,7 @@ fn a_node_that_calls_and_refuses_connections_may_need_the_file_from_here() {
 
 #[test]
 fn nothing_may_fail_while_it_is_paused() {
-    let mut bench = cluster(Some(Role::Secondary), lease(&[], Vec::new()));
+    let mut bench = cluster(Some(Role::Secondary), &[]);
     bench.control(&Request::Pause { resources: Vec::from([RESOURCE.to_string()]), by: "root".to_string(), span: None });
     assert_eq!(of(&bench).0, 0);
 }
@@ -114,7 +106,6 @@ fn of_two_nodes_the_one_that_can_be_fenced_may_fail() {
     let record = Record { holder, epoch: 0, hold: Duration::ZERO, voters, kept: false, kept_for: None };
     bench.give(Input::RecordFound { resource: RESOURCE.to_string(), found: Ok(Some(record)) });
     bench.set_role(Role::Primary);
-    bench.reports(State::Run, Some(LeaseReport { in_reach: 2, voters: 2, ..lease(&[], Vec::new()) }));
     bench.peer("b", Role::Secondary, 100, State::Stopped);
     assert_eq!(of(&bench), (1, Vec::new()));
 }
@@ -122,11 +113,11 @@ fn of_two_nodes_the_one_that_can_be_fenced_may_fail() {
 #[test]
 fn of_two_nodes_the_one_that_was_stopped_in_order_is_not_waited_for() {
     let mut bench = DaemonBench::without_record(lease_config(&["b"], "", ""));
-    bench.give(Input::RecordFound { resource: RESOURCE.to_string(), found: Ok(None) });
+    bench.finds_vote("", 0, Duration::ZERO, false);
     bench.set_role(Role::Primary);
     let b = bench.peer("b", Role::Secondary, 100, State::Stopped);
     bench.said(b, &crate::wire::peer::Said::Fenced { node: "b".to_string(), epoch: 1 });
-    bench.reports(State::Run, Some(LeaseReport { in_reach: 1, voters: 2, ..lease(&[], Vec::new()) }));
+    bench.lose("b", "no answer");
     let resource = &bench.daemon.resources()[0];
     assert_eq!(super::needed(resource), 1);
     let troubles = crate::told::status::detail(bench.now, resource, None).troubles;
@@ -137,7 +128,7 @@ fn of_two_nodes_the_one_that_was_stopped_in_order_is_not_waited_for() {
 
 #[test]
 fn a_node_whose_calls_are_refused_is_named_though_it_answers() {
-    let mut bench = cluster(None, lease(&[], Vec::new()));
+    let mut bench = cluster(None, &[]);
     let b = bench.hello("b", DaemonBench::hello_of("b", Role::Secondary, 100));
     bench.give(crate::daemon::Input::Gone { conn: b, why: Some("the keys differ".to_string()) });
     assert_eq!(of(&bench), (0, Vec::from(["b answers, but is not heard when it calls: the keys differ".to_string()])));
@@ -151,7 +142,7 @@ fn votes_that_a_pause_keeps_are_not_missed() {
     let mut bench = DaemonBench::bound_to_b("", Duration::from_secs(3), true);
     bench.set_role(Role::Secondary);
     let kept = Unfit { vote: Some(Refusal::kept_for("b")), ..Unfit::default() };
-    bench.reports(State::Stopped, Some(LeaseReport { epoch: None, ..lease(&[], says("c", kept)) }));
+    bench.on("b", |b| b.says.unfit = kept.clone());
     let misses_votes = |bench: &DaemonBench| of(bench).1.iter().any(|lacking| lacking.contains("gives no vote"));
     assert!(misses_votes(&bench));
     bench.control(&Request::Pause { resources: Vec::from([RESOURCE.to_string()]), by: "root".to_string(), span: None });

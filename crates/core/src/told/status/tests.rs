@@ -1,35 +1,18 @@
-use alloc::boxed::Box;
-
 use super::*;
 use crate::daemon::Input;
+use crate::hooks::Exit;
+use crate::hooks::Hook;
 use crate::lease::Kind;
 use crate::lease::record::Record;
-use crate::tenure::finding::Finding;
-use crate::tenure::{LeaseReport, Report};
-use crate::testing::lease::{lease_config, report_of};
+use crate::testing::lease::lease_config;
 use crate::testing::{DaemonBench, RESOURCE, ms, s};
 use crate::time::Duration;
 use crate::types::State;
 
-fn report(epoch: Option<u64>, until: Option<Instant>) -> LeaseReport {
-    LeaseReport {
-        epoch,
-        until,
-        in_reach: 3,
-        votes: 2,
-        voters: 3,
-        runs_until: until,
-        others: crate::fence::Testimony::default(),
-        ..LeaseReport::default()
-    }
-}
-
-fn of(role: Role, lease: impl Fn(Instant) -> LeaseReport) -> DaemonBench {
-    let mut bench = DaemonBench::with_lease("", "");
-    bench.set_role(role);
-    let lease = lease(bench.now);
-    bench.reports(State::Run, Some(lease));
-    bench
+fn of(role: Role, away: &str) -> DaemonBench {
+    let mut bench = DaemonBench::with_lease("", "").without(away);
+    bench.on("b c", |other| other.says.epoch = 6);
+    bench.in_role(role)
 }
 
 fn line(bench: &DaemonBench, name: &str) -> String {
@@ -45,7 +28,7 @@ fn a_resource_in_init_has_no_lease_and_no_standby() {
 
 #[test]
 fn a_holder_says_until_when_and_by_how_many_votes() {
-    let mut bench = of(Role::Primary, |now| report(Some(7), Some(now + s(3))));
+    let mut bench = of(Role::Primary, "c");
     assert_eq!((line(&bench, "epoch"), bench.line("standby")), ("7".to_string(), None));
     assert_eq!(line(&bench, "lease"), "held here until +3.0 s, 2 of 3 votes");
     bench.wait(ms(900));
@@ -54,8 +37,14 @@ fn a_holder_says_until_when_and_by_how_many_votes() {
 
 #[test]
 fn a_forced_primary_is_called_so() {
-    let bench = of(Role::Primary, |_| LeaseReport { is_forced: true, votes: 1, ..report(Some(8), None) });
-    assert_eq!(line(&bench, "lease"), "FORCED by an operator, 1 of 3 votes");
+    let mut bench = of(Role::Primary, "b c");
+    bench.control(&crate::wire::request::Request::SetRole {
+        role: Role::Primary,
+        resources: [RESOURCE.to_string()].into(),
+        force: true,
+    });
+    bench.wait(s(1));
+    assert_eq!(line(&bench, "lease"), "FORCED by an operator, 0 of 3 votes");
     assert!(line(&bench, "protection").starts_with("none: forced by an operator"), "{:?}", bench.lines());
 }
 
@@ -73,7 +62,6 @@ fn started(found: Option<(&str, u64)>) -> DaemonBench {
     };
     bench.give(Input::RecordFound { resource: RESOURCE.to_string(), found: Ok(found.map(record)) });
     bench.set_role(Role::Secondary);
-    bench.reports(State::Stopped, Some(report(None, None)));
     bench
 }
 
@@ -95,7 +83,7 @@ fn a_vote_of_before_the_start_is_told_as_such_until_its_holder_is_heard() {
 #[test]
 fn on_a_new_cluster_nothing_was_lost() {
     let bench = started(None);
-    let lacking = detail(bench.now, &bench.daemon.resources()[0], None).lacking;
+    let lacking = bench.detail().lacking;
     let [(node, told), ..] = &lacking[..] else { panic!("{lacking:?}") };
     assert_eq!(node, "a");
     assert!(told.contains("it has never voted, which is right on a new cluster") && !told.contains("lost"), "{told}");
@@ -103,33 +91,34 @@ fn on_a_new_cluster_nothing_was_lost() {
     let mut bench = bench;
     let b = bench.peer("b", Role::Primary, 100, State::Run);
     bench.beat(b, 2, State::Run, Some(DaemonBench::ask_of("b", Kind::Renew, 5)));
-    assert_eq!(detail(bench.now, &bench.daemon.resources()[0], None).lacking, []);
+    assert_eq!(bench.detail().lacking, []);
 }
 
 #[test]
 fn a_primary_that_waits_says_what_for() {
     let waits = Some("waiting for votes: 1 of 3 nodes in reach, needs 2".to_string());
-    let bench = of(Role::Primary, |_| LeaseReport { waits: waits.clone(), in_reach: 1, ..report(None, None) });
+    let bench = of(Role::Primary, "b c");
     assert_eq!((line(&bench, "lease").as_str(), bench.line("waits")), ("none", waits));
 }
 
 #[test]
 fn a_secondary_says_who_holds_the_lease_and_when_it_would_take_over() {
-    let mut bench = of(Role::Secondary, |_| report(None, None));
+    let mut bench = of(Role::Secondary, "");
     let b = bench.peer("b", Role::Primary, 100, State::Run);
     bench.beat(b, 2, State::Run, Some(DaemonBench::ask_of("b", Kind::Vote, 4)));
     assert_eq!(line(&bench, "lease"), "held by node b (its vote here for 4.0 s)");
     assert_eq!(line(&bench, "epoch"), "4");
     assert_eq!(line(&bench, "standby"), "would take over in about 4.0 s");
+    bench.lose("b c", "no answer");
     bench.wait(s(5));
     assert_eq!(line(&bench, "lease"), "none");
 }
 
 #[test]
 fn a_primary_that_has_fallen_silent_is_told_as_what_it_was() {
-    let mut bench = of(Role::Secondary, |_| report(None, None));
+    let mut bench = of(Role::Secondary, "");
     bench.peer("b", Role::Primary, 100, State::Run);
-    let seen = |bench: &DaemonBench| detail(bench.now, &bench.daemon.resources()[0], None);
+    let seen = |bench: &DaemonBench| bench.detail();
     assert_eq!(seen(&bench).runs_on.as_deref(), Some("b"));
     bench.wait(ms(2100));
     let found = seen(&bench);
@@ -144,7 +133,7 @@ fn a_primary_that_has_fallen_silent_is_told_as_what_it_was() {
 /// It rests, and speaks at every third heartbeat: that a link was cut is heard later.
 #[test]
 fn of_a_silent_node_explain_says_when_it_was_heard_last() {
-    let mut bench = of(Role::Primary, |now| report(Some(7), Some(now + s(99))));
+    let mut bench = of(Role::Primary, "");
     bench.peer("b", Role::Secondary, 100, State::Stopped);
     let why = |bench: &DaemonBench| {
         let resource = &bench.daemon.resources()[0];
@@ -160,24 +149,20 @@ fn of_a_silent_node_explain_says_when_it_was_heard_last() {
 
 #[test]
 fn a_secondary_that_cannot_take_over_says_so() {
-    let bench = of(Role::Secondary, |_| LeaseReport { in_reach: 1, ..report(None, None) });
-    assert_eq!(line(&bench, "standby"), "cannot take over: 1 of 3 votes in reach, needs 2");
+    let bench = of(Role::Secondary, "b c");
+    assert_eq!(
+        line(&bench, "standby"),
+        "cannot take over: 1 of 3 votes in reach, needs 2 (b is not in reach; c is not in reach)"
+    );
 }
 
 #[test]
 fn a_node_that_is_away_is_named_with_what_may_not_fail_now() {
-    let missing = |nodes: &[&str]| nodes.iter().map(|node| (node.to_string(), "no answer".to_string())).collect();
-    let told = |bench: &DaemonBench| detail(bench.now, &bench.daemon.resources()[0], None).troubles.pop().unwrap();
-    let bench = of(Role::Primary, |now| LeaseReport {
-        in_reach: 2,
-        missing: missing(&["c"]),
-        in_force: Vec::from([("b".to_string(), 0)]),
-        ..report(Some(7), Some(now + s(3)))
-    });
+    let told = |bench: &DaemonBench| bench.detail().troubles.pop().unwrap();
+    let bench = of(Role::Primary, "c");
     let found = told(&bench);
     assert_eq!((found.is_grave, &*found.text), (false, "2 of 3 votes, without c: no other node may fail now"));
-    let mut bench =
-        of(Role::Secondary, |_| LeaseReport { in_reach: 1, missing: missing(&["b", "c"]), ..report(None, None) });
+    let mut bench = of(Role::Secondary, "b c");
     assert_eq!(told(&bench).text, "1 of 3 votes, without b and c: too few; look at the network of this host first");
     let conn = bench.hello("b", DaemonBench::hello_of("b", Role::Primary, 100));
     bench.give(crate::daemon::Input::Gone { conn, why: Some("the keys differ".to_string()) });
@@ -186,7 +171,7 @@ fn a_node_that_is_away_is_named_with_what_may_not_fail_now() {
 
 #[test]
 fn a_watchdog_has_no_standby() {
-    let bench = of(Role::Watchdog, |_| report(None, None));
+    let bench = of(Role::Watchdog, "");
     assert_eq!(bench.line("standby"), None);
 }
 
@@ -198,7 +183,7 @@ fn the_protection_names_fencing_when_there_is_a_script() {
 
 #[test]
 fn a_node_that_gives_no_votes_says_why_until_it_gives_them_again() {
-    let mut bench = of(Role::Watchdog, |_| report(None, None));
+    let mut bench = of(Role::Watchdog, "");
     assert_eq!(bench.line("votes"), None);
     let b = bench.peer("b", Role::Primary, 100, State::Stopped);
     for (epoch, result, said) in
@@ -221,25 +206,27 @@ fn among_originals_nothing_is_promised() {
 
 #[test]
 fn a_late_worker_is_shown() {
-    let mut bench = of(Role::Secondary, |_| report(None, None));
+    let mut bench = of(Role::Secondary, "");
     assert_eq!(bench.line("lateness"), None);
-    let id = bench.worker();
-    let report = Report { lateness: Some(Duration::from_micros(123_900)), ..report_of(State::Stopped, None) };
-    bench.give(crate::daemon::Input::Worker(id, Finding::Report(Box::new(report))));
-    assert_eq!(line(&bench, "lateness"), "123 ms at worst in the last minute");
+    bench.now = bench.now + s(1) + Duration::from_micros(323_900);
+    bench.give(Input::Timer);
+    assert_eq!(line(&bench, "lateness"), "323 ms at worst in the last minute");
 }
 
 #[test]
 fn a_pause_is_the_first_line_and_the_first_of_what_is_wrong() {
-    let mut bench = of(Role::Primary, |now| report(Some(7), Some(now + s(3))));
+    let mut bench = of(Role::Primary, "c");
     let resources = [crate::testing::RESOURCE.to_string()].into();
+    bench.control(&crate::wire::request::Request::Pause { resources, by: "root".to_string(), span: None });
+    bench.host.running.clear();
+    bench.wait(s(1));
+    let resources = [RESOURCE.to_string()].into();
     bench.control(&crate::wire::request::Request::Pause { resources, by: "root".to_string(), span: Some(s(90)) });
-    bench.reports(State::Failed, Some(LeaseReport { kept: 2, ..report(Some(7), Some(FOR_EVER)) }));
     let (name, value) = bench.lines().remove(0);
     assert!(name == "paused" && value.starts_with("by root on a since "), "{name}: {value}");
     assert!(value.ends_with(", for another 90 s; kept by 2 of 3 votes"), "{value}");
     assert_eq!(line(&bench, "lease"), "held here, 2 of 3 votes are kept");
-    let detail = detail(bench.now, &bench.daemon.resources()[0], None);
+    let detail = bench.detail();
     let words: Vec<(bool, &str)> = detail.troubles.iter().map(|trouble| (trouble.is_grave, &*trouble.text)).collect();
     assert_eq!(words[0], (false, "paused by root on a for another 90 s"));
     assert!(words[1].0, "{words:?}");
@@ -248,34 +235,23 @@ fn a_pause_is_the_first_line_and_the_first_of_what_is_wrong() {
 
 #[test]
 fn what_the_script_has_failed_at_is_said_with_its_last_line() {
-    use crate::hooks::{Exit, Hook, Outcome};
-    let mut bench = of(Role::Primary, |now| report(Some(7), Some(now + s(3))));
-    let output = Vec::from(["trying".to_string(), "no such device".to_string()]);
-    let failure =
-        Failure { hook: Hook::Start, outcome: Outcome::Ended(Exit::Code(1)), output, parts: Vec::new(), is_end: false };
-    let id = bench.worker();
-    let report = crate::testing::lease::report_of(State::Stopped, Some(report(Some(7), Some(bench.now + s(3)))));
-    bench.give(crate::daemon::Input::Worker(
-        id,
-        Finding::Report(Box::new(Report { failures: Vec::from([failure]), ..report })),
-    ));
+    let mut bench = DaemonBench::with_lease("", "");
+    bench.answers(Hook::Start, Exit::Code(1), &["trying", "no such device"]);
+    bench.set_role(Role::Primary);
     assert_eq!(line(&bench, "script"), "start: exit code 1: no such device");
 }
 
 #[test]
 fn where_nobody_can_start_it_what_is_to_be_mended_on_which_node_comes_first() {
-    use crate::fitness::Unfit;
-    use crate::hooks::{Exit, Hook, Outcome};
-    let mut bench = of(Role::Primary, |now| report(Some(7), Some(now + s(3))));
-    let parts = Vec::from(["process /bin/webd: /bin/webd has ended; its last words: no such option".to_string()]);
-    let outcome = Outcome::Ended(Exit::Code(1));
-    let failure = Failure { hook: Hook::Start, outcome, output: parts.clone(), parts, is_end: false };
+    let mut bench = DaemonBench::made_of("process /bin/webd");
+    bench.answers(
+        Hook::Start,
+        Exit::Code(1),
+        &["process /bin/webd: /bin/webd has ended; its last words: no such option"],
+    );
+    bench.set_role(Role::Primary);
     let takeover = Some("its starts have failed (start: process /bin/webd: no such file)".to_string());
-    let unfit = Vec::from([("b".to_string(), Unfit { takeover, ..Unfit::default() })]);
-    let lease = LeaseReport { unfit, ..report(Some(7), Some(bench.now + s(3))) };
-    let (id, report) = (bench.worker(), crate::testing::lease::report_of(State::Stopped, Some(lease)));
-    let report = Report { failures: Vec::from([failure]), ..report };
-    bench.give(crate::daemon::Input::Worker(id, Finding::Report(Box::new(report))));
+    bench.on("b", |b| b.says.unfit.takeover.clone_from(&takeover));
     let resource = &bench.daemon.resources()[0];
     let troubles = detail(bench.now, resource, None).troubles;
     let first: Vec<&str> = troubles.iter().take(2).map(|trouble| &*trouble.text).collect();
@@ -292,51 +268,40 @@ fn where_nobody_can_start_it_what_is_to_be_mended_on_which_node_comes_first() {
 #[test]
 fn trouble_around_a_resource_that_runs_is_grave_here_and_on_the_other_nodes() {
     use crate::fitness::Unfit;
-    use crate::hooks::{Exit, Hook, Outcome};
     let told = "address 192.0.2.7/24: 192.0.2.7 is on another host, too";
     let troubles = |bench: &DaemonBench| {
-        let detail = detail(bench.now, &bench.daemon.resources()[0], None);
+        let detail = bench.detail();
         (detail.around, detail.troubles.into_iter().find(|trouble| trouble.is_grave).map(|trouble| trouble.text))
     };
-    let mut bench = of(Role::Primary, |now| report(Some(7), Some(now + s(3))));
-    let parts = Vec::from([told.to_string()]);
-    let outcome = Outcome::Ended(Exit::Code(0));
-    let failure = Failure { hook: Hook::Status, outcome, output: parts.clone(), parts, is_end: false };
-    let id = bench.worker();
-    let report_here = crate::testing::lease::report_of(State::Run, Some(report(Some(7), Some(bench.now + s(3)))));
-    let report_here = Report { failures: Vec::from([failure]), ..report_here };
-    bench.give(crate::daemon::Input::Worker(id, Finding::Report(Box::new(report_here))));
+    let mut bench = DaemonBench::made_of("address 192.0.2.7/24").in_role(Role::Primary);
+    bench.answers(Hook::Status, Exit::Code(0), &[told]);
+    bench.wait(s(1));
     assert_eq!(troubles(&bench), (Vec::from([told.to_string()]), Some(told.to_string())));
     let unfit = crate::supervisor::standby::unfit(bench.now, &bench.daemon.resources()[0]);
     assert_eq!(unfit, Unfit { trouble: Some(told.to_string()), ..Unfit::default() });
 
-    let mut bench = of(Role::Secondary, |_| report(None, None));
+    let mut bench = of(Role::Secondary, "");
     bench.peer("b", Role::Primary, 100, State::Run);
-    let unfit = Vec::from([("b".to_string(), unfit)]);
-    bench.reports(State::Stopped, Some(LeaseReport { unfit, ..report(None, None) }));
+    bench.on("b", |b| b.says.unfit = unfit.clone());
     let elsewhere = format!("on b: {told}");
     assert_eq!(troubles(&bench), (Vec::from([elsewhere.clone()]), Some(elsewhere)));
 }
 
 #[test]
 fn a_standby_that_would_not_take_over_is_wrong_though_all_nodes_are_there() {
-    let mut bench = of(Role::Secondary, |_| report(None, None));
+    let mut bench = of(Role::Secondary, "");
     bench.peer("b", Role::Primary, 100, State::Run);
     bench.peer("c", Role::Watchdog, 100, State::Run);
-    let troubles = |bench: &DaemonBench| detail(bench.now, &bench.daemon.resources()[0], None).troubles;
+    let troubles = |bench: &DaemonBench| bench.detail().troubles;
     assert_eq!(troubles(&bench), []);
     bench.give(crate::daemon::Input::Room(Err("no room".to_string())));
-    bench.reports(
-        State::Stopped,
-        Some(LeaseReport { in_force: Vec::from([("b".to_string(), 0)]), ..report(None, None) }),
-    );
     let troubles: Vec<String> = troubles(&bench).into_iter().map(|trouble| trouble.text).collect();
     assert!(troubles.iter().any(|text| text.starts_with("cannot take over: 1 of 3 votes")), "{troubles:?}");
 }
 
 #[test]
 fn a_paused_secondary_takes_nothing_over() {
-    let mut bench = of(Role::Secondary, |_| report(None, None));
+    let mut bench = of(Role::Secondary, "");
     let resources = [crate::testing::RESOURCE.to_string()].into();
     bench.control(&crate::wire::request::Request::Pause { resources, by: "root".to_string(), span: None });
     assert_eq!(line(&bench, "standby"), "takes nothing over: paused");

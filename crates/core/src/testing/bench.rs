@@ -1,0 +1,253 @@
+//! A whole daemon of node `a` on a virtual clock, with real guardians, among made-up nodes. Nothing takes time unless the test says so.
+
+mod callers;
+mod guards;
+mod others;
+
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use super::lease::lease_config;
+use super::*;
+use crate::daemon::{Action, Input};
+use crate::lease::Voters;
+use crate::lease::record::Record;
+use crate::succession::Found;
+use crate::told::status;
+use crate::wire::detail::Detail;
+
+/// Inputs that follow from one: beyond that somebody spins.
+const MAX_STEPS: usize = 100_000;
+
+pub(crate) struct DaemonBench {
+    pub(crate) daemon: Daemon,
+    pub(crate) now: Instant,
+    /// What it wanted done since the last look, and what its guardians have told the administrator.
+    pub(crate) actions: Vec<Action>,
+    pub(crate) host: guards::Host,
+    pub(crate) others: others::Others,
+    /// A vote for this node is on disk only when the test says so, as those for others are.
+    pub(crate) disk_is_slow: bool,
+    pub(crate) unix_now_s: u64,
+    inbox: VecDeque<Input>,
+    next_conn: u64,
+}
+
+impl DaemonBench {
+    /// Among originals.
+    pub(crate) fn new(settings: &str) -> Self {
+        Self::of(config(settings))
+    }
+
+    pub(crate) fn of(config: Config) -> Self {
+        Self::speaking(config, PeerProtocol::Legacy)
+    }
+
+    /// With the lease; its record is not found yet.
+    pub(crate) fn without_record(config: Config) -> Self {
+        Self::speaking(config, PeerProtocol::Lease)
+    }
+
+    /// Of the nodes `a`, `b` and `c`.
+    pub(crate) fn with_lease(here: &str, inside: &str) -> Self {
+        let mut bench = Self::without_record(lease_config(&["b", "c"], here, inside));
+        bench.finds_vote("", 0, s(0), false);
+        bench
+    }
+
+    /// The same with a part in the place of the script.
+    pub(crate) fn made_of(part: &str) -> Self {
+        let mut config = lease_config(&["b", "c"], "", "");
+        config.resources[0].exec =
+            config_of(&format!("resource r {{ {part}\n on a {{ remote {B} }} }}")).resources.remove(0).exec;
+        let mut bench = Self::without_record(config);
+        bench.finds_vote("", 0, s(0), false);
+        bench
+    }
+
+    /// One of two hosts that finds its vote given to `b`: for this long, or kept without end.
+    pub(crate) fn bound_to_b(inside: &str, hold: Duration, kept: bool) -> Self {
+        let mut bench = Self::without_record(lease_config(&["b"], "", inside));
+        bench.finds_vote("b", 2, hold, kept);
+        bench
+    }
+
+    pub(crate) fn in_role(mut self, role: Role) -> Self {
+        self.set_role(role);
+        self.take();
+        self
+    }
+
+    /// A daemon with nothing around it.
+    pub(crate) fn bare(now: Instant, config: Config, peers: PeerProtocol, found: Found) -> (Daemon, Vec<Action>) {
+        Daemon::with_found(now, config, peers, 1, Found { is_whole: true, ..found })
+    }
+
+    fn speaking(config: Config, peers: PeerProtocol) -> Self {
+        let others = others::Others::of(&config);
+        let (daemon, first) = Self::bare(START, config, peers, Found::default());
+        let (actions, host, inbox) = Default::default();
+        let mut bench = Self {
+            daemon,
+            now: START,
+            actions,
+            host,
+            others,
+            disk_is_slow: false,
+            unix_now_s: 1_800_000_000,
+            inbox,
+            next_conn: 0,
+        };
+        bench.carry_out(first);
+        bench.settle();
+        bench
+    }
+
+    /// The daemon is killed. The next one finds this, and the guardians that wait.
+    pub(crate) fn restart(&mut self, config: Config, found: Found) {
+        let found = Found { waiting: self.orphan(), ..found };
+        self.others.links.clear();
+        self.take();
+        let (daemon, first) = Self::bare(self.now, config, PeerProtocol::Lease, found);
+        self.daemon = daemon;
+        self.carry_out(first);
+        self.settle();
+    }
+
+    /// The records of all resources are read.
+    pub(crate) fn finds_vote(&mut self, holder: &str, epoch: u64, hold: Duration, kept: bool) {
+        for settings in self.daemon.resources().iter().map(|resource| resource.settings()) {
+            let record =
+                Record { holder: holder.to_string(), epoch, hold, voters: Voters::of(settings), kept, kept_for: None };
+            self.inbox.push_back(Input::RecordFound { resource: settings.name.clone(), found: Ok(Some(record)) });
+        }
+        self.settle();
+    }
+
+    pub(crate) fn give(&mut self, input: Input) {
+        self.inbox.push_back(input);
+        self.settle();
+    }
+
+    /// Everybody answers, until there is nothing left to answer.
+    fn settle(&mut self) {
+        for _ in 0..MAX_STEPS {
+            if let Some(input) = self.inbox.pop_front() {
+                let actions = self.daemon.handle(self.now, input);
+                assert!(
+                    self.daemon.next_deadline().is_none_or(|deadline| deadline > self.now),
+                    "the deadline has passed"
+                );
+                self.carry_out(actions);
+            } else if !self.step_of_host() {
+                return;
+            }
+        }
+        panic!("it spins");
+    }
+
+    fn carry_out(&mut self, actions: Vec<Action>) {
+        for action in actions {
+            self.on_host(&action);
+            self.inbox.extend(self.others.answer(self.now, &action));
+            if let Action::Record { id, resource, record } = &action
+                && record.holder == "a"
+                && !self.disk_is_slow
+            {
+                self.inbox.push_back(Input::Recorded { resource: resource.clone(), id: *id, result: Ok(()) });
+            }
+            self.actions.push(action);
+        }
+    }
+
+    pub(crate) fn wait(&mut self, span: Duration) {
+        self.within(span, |_| false);
+    }
+
+    /// Waits until something is so, but no longer than this; whether it is.
+    pub(crate) fn within(&mut self, span: Duration, is_so: impl Fn(&Self) -> bool) -> bool {
+        let end = self.now + span;
+        while !is_so(self) {
+            let of_daemon = self.daemon.next_deadline();
+            let Some(due) = of_daemon.into_iter().chain(self.host.next_deadline()).min().filter(|due| *due <= end)
+            else {
+                self.now = end;
+                return false;
+            };
+            self.now = self.now.max(due);
+            self.inbox.extend((of_daemon == Some(due)).then_some(Input::Timer));
+            self.settle();
+        }
+        true
+    }
+
+    /// What has happened so far is not looked at any more.
+    pub(crate) fn take(&mut self) -> Vec<Action> {
+        self.host.hooks.clear();
+        self.others.sent.clear();
+        core::mem::take(&mut self.actions)
+    }
+
+    /// What was told, but for the work of guardians.
+    pub(crate) fn decided(&self) -> Vec<Event> {
+        let mut told = self.told();
+        told.retain(|event| {
+            !matches!(event, Event::HookEnded { .. } | Event::StateChanged { .. } | Event::WorkerStarted { .. })
+        });
+        told
+    }
+
+    pub(crate) fn told(&self) -> Vec<Event> {
+        let event = |action: &Action| match action {
+            Action::Event(_, event) => Some(event.clone()),
+            _ => None,
+        };
+        self.actions.iter().filter_map(event).collect()
+    }
+
+    pub(crate) fn exits(&self) -> bool {
+        self.actions.iter().any(|action| matches!(action, Action::Exit))
+    }
+
+    pub(crate) fn role(&self) -> Role {
+        self.daemon.resources()[0].role()
+    }
+
+    pub(crate) fn worker(&self) -> WorkerId {
+        self.daemon.resources()[0].worker().expect("a worker runs")
+    }
+
+    /// Records that are to be written.
+    pub(crate) fn records(&self) -> Vec<(u64, Record)> {
+        self.actions
+            .iter()
+            .filter_map(|action| match action {
+                Action::Record { id, record, .. } => Some((*id, record.clone())),
+                _ => None,
+            })
+            .collect()
+    }
+
+    pub(crate) fn recorded(&mut self, id: u64, result: Result<(), &str>) {
+        let result = result.map_err(ToString::to_string);
+        self.give(Input::Recorded { resource: RESOURCE.to_string(), id, result });
+    }
+
+    pub(crate) fn reload(&mut self, config: Config) {
+        self.give(Input::Reload(Box::new(config)));
+    }
+
+    /// What `status` says.
+    pub(crate) fn detail(&self) -> Detail {
+        let resource = &self.daemon.resources()[0];
+        status::detail(self.now, resource, self.daemon.why_no_turn(resource))
+    }
+
+    /// Its lines about the lease.
+    pub(crate) fn lines(&self) -> Vec<(String, String)> {
+        status::lines(self.role(), &self.detail())
+    }
+
+    pub(crate) fn line(&self, name: &str) -> Option<String> {
+        self.lines().into_iter().find(|(known, _)| known == name).map(|(_, value)| value)
+    }
+}

@@ -1,0 +1,165 @@
+//! Operators and other nodes that call the daemon, and what they are answered.
+
+use super::*;
+use crate::lease::{Ask, Kind};
+use crate::wire::peer::{Heard, Hello, PROTOCOLS, Said};
+
+impl DaemonBench {
+    fn message(&mut self, caller: Caller, message: List) -> ConnId {
+        self.next_conn += 1;
+        let conn = ConnId(self.next_conn);
+        let random = [u8::try_from(self.next_conn % 256).unwrap(); 16];
+        self.give(Input::Message { conn, caller, message, unix_now_s: self.unix_now_s, random });
+        conn
+    }
+
+    pub(crate) fn caller(from: &str) -> Caller {
+        let ip: IpAddr = from.trim_start_matches("tcp4://").parse().unwrap();
+        Caller::Network { peer: SocketAddr::new(ip, 4711), local: SocketAddr::new("10.0.0.1".parse().unwrap(), 8458) }
+    }
+
+    pub(crate) fn network(&mut self, from: &str, request: &Request) -> ConnId {
+        self.message(Self::caller(from), request.encode(Via::Network(None)))
+    }
+
+    pub(crate) fn network_list(&mut self, from: &str, message: List) -> ConnId {
+        self.message(Self::caller(from), message)
+    }
+
+    pub(crate) fn control(&mut self, request: &Request) -> ConnId {
+        self.message(Caller::ControlSocket(None), request.encode(Via::ControlSocket))
+    }
+
+    pub(crate) fn set_role(&mut self, role: Role) -> ConnId {
+        self.control(&Request::SetRole { role, resources: Vec::from([RESOURCE.to_string()]), force: false })
+    }
+
+    pub(crate) fn handshake(&mut self, from: &str, priority: i32) -> ConnId {
+        self.network(from, &Request::Handshake { resource: RESOURCE.to_string(), priority })
+    }
+
+    pub(crate) fn token(&mut self, from: &str, token: [u8; 16]) -> ConnId {
+        self.network(from, &Request::HandshakeToken { resource: RESOURCE.to_string(), token, resuid: 7 })
+    }
+
+    pub(crate) fn complain(&mut self, from: &str) -> ConnId {
+        self.network(from, &Request::Complaint { resource: RESOURCE.to_string() })
+    }
+
+    pub(crate) fn poll(&mut self, from: &str, resource: &str) -> ConnId {
+        self.network(from, &Request::Status { resources: Vec::from([resource.to_string()]) })
+    }
+
+    /// Both steps of a handshake; the name of the connection that the worker got.
+    pub(crate) fn connect(&mut self, from: &str, priority: i32) -> SessionId {
+        let first = self.handshake(from, priority);
+        let Some(Answer::Token(token)) = self.answer_to(first) else { panic!("no token: {:?}", self.actions) };
+        self.token(from, token);
+        self.hand_overs().pop().expect("handed over").1
+    }
+
+    /// What was answered on a connection last.
+    pub(crate) fn reply_to(&self, conn: ConnId) -> Option<(List, bool)> {
+        self.actions.iter().rev().find_map(|action| match action {
+            Action::Reply { conn: to, message, keep } if *to == conn => Some((message.clone(), *keep)),
+            _ => None,
+        })
+    }
+
+    pub(crate) fn answer_to(&self, conn: ConnId) -> Option<Answer> {
+        Some(Answer::decode(&self.reply_to(conn)?.0).unwrap())
+    }
+
+    /// The text of a refusal, and the priority beside it.
+    pub(crate) fn refusal(&self, conn: ConnId) -> Option<(String, Option<i32>)> {
+        match self.answer_to(conn)? {
+            Answer::Refused { errmsg, priority } => Some((errmsg, priority)),
+            _ => None,
+        }
+    }
+
+    pub(crate) fn is_closed(&self, conn: ConnId) -> bool {
+        self.actions.iter().any(|action| matches!(action, Action::Close(closed) if *closed == conn))
+    }
+
+    pub(crate) fn hand_overs(&self) -> Vec<(WorkerId, SessionId)> {
+        let hand_over = |action: &Action| match action {
+            Action::Serve { worker, link, .. } => Some((*worker, *link)),
+            _ => None,
+        };
+        self.actions.iter().filter_map(hand_over).collect()
+    }
+
+    pub(crate) fn hello_of(node: &str, role: Role, priority: i32) -> Hello {
+        let voters = Voters::new(["a", "b", "c"].map(String::from));
+        let (version, resource) = ("1".to_string(), RESOURCE.to_string());
+        let asks_holder = true;
+        Hello {
+            protocols: PROTOCOLS,
+            version,
+            node: node.to_string(),
+            resource,
+            role,
+            priority,
+            voters,
+            asks_holder,
+            life: None,
+        }
+    }
+
+    /// A node connects, and beats once.
+    pub(crate) fn peer(&mut self, node: &str, role: Role, priority: i32, state: State) -> ConnId {
+        let conn = self.hello(node, Self::hello_of(node, role, priority));
+        assert!(self.is_welcome(conn), "{:?}", self.actions);
+        self.beat(conn, 1, state, None);
+        conn
+    }
+
+    pub(crate) fn hello(&mut self, from: &str, hello: Hello) -> ConnId {
+        self.next_conn += 1;
+        let conn = ConnId(self.next_conn);
+        let caller = Self::caller(&format!("10.0.0.{}", from.as_bytes()[0] - b'a' + 1));
+        self.give(Input::Hello { conn, caller, message: hello.encode() });
+        conn
+    }
+
+    pub(crate) fn is_welcome(&self, conn: ConnId) -> bool {
+        self.actions.iter().any(|action| matches!(action, Action::Welcome { conn: to, .. } if *to == conn))
+    }
+
+    pub(crate) fn said(&mut self, conn: ConnId, said: &Said) {
+        self.give(Input::Said(conn, said.encode()));
+    }
+
+    pub(crate) fn beat(&mut self, conn: ConnId, seq: u64, state: State, ask: Option<Ask>) {
+        let voters = Voters::new(["a", "b", "c"].map(String::from)).digest();
+        let said = Said::Beat { seq, state, voters, ask, shared: None, pause: None, votes_kept: 0 };
+        self.said(conn, &said);
+    }
+
+    /// What a node was told since the last look.
+    pub(crate) fn heard(&self, conn: ConnId) -> Vec<Heard> {
+        self.actions
+            .iter()
+            .filter_map(|action| match action {
+                Action::Tell { conn: to, message } if *to == conn => Some(Heard::decode(message).unwrap()),
+                _ => None,
+            })
+            .collect()
+    }
+
+    pub(crate) fn ask_of(node: &str, kind: Kind, epoch: u64) -> Ask {
+        let voters = Voters::new(["a", "b", "c"].map(String::from)).digest();
+        Ask {
+            node: node.to_string(),
+            kind,
+            epoch,
+            hold: s(4),
+            round: epoch,
+            voters,
+            kept: false,
+            kept_for: None,
+            carried: (kind == Kind::Renew).then_some(true),
+        }
+    }
+}
