@@ -18,7 +18,7 @@ use hastmon_core::lease::record::NotFound;
 use hastmon_core::lease::{Ask, Grant, Kind, Refusal, Release, Terms, Verdict, Voters};
 use hastmon_core::pause::Pause;
 use hastmon_core::supervisor::WorkerExit;
-use hastmon_core::tenure::{Assignment, Farewell, Finding, LeasePart, Order, SessionEvent, SessionId};
+use hastmon_core::tenure::{Assignment, Farewell, LeasePart, SessionEvent, SessionId};
 use hastmon_core::time::{Duration, Instant};
 use hastmon_core::types::{Role, State};
 use hastmon_core::wire::bundle::{self, Bundle, Item};

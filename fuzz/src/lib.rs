@@ -11,6 +11,8 @@ mod input;
 #[path = "../../crates/core/src/testing/worker.rs"]
 mod joined;
 mod lease;
+#[path = "../../crates/core/src/testing/orders.rs"]
+mod orders;
 mod wire;
 mod worker;
 

@@ -11,11 +11,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::OnceLock;
 
+use super::orders::Order;
 use hastmon_core::config::{Address, Config, Resource};
 use hastmon_core::event::Event;
 use hastmon_core::hooks::{Exit, Hook, KILL_GRACE, MAX_LEFT_OVER, MAX_LEFT_OVER_FOR_STOP, MAX_WAITING, TERM_GRACE};
 use hastmon_core::tenure::{
-    Assignment, Farewell, Finding, Order, OriginalAction, OriginalInput, RemoteReport, Report, SessionEvent, SessionId,
+    Assignment, Farewell, OriginalAction, OriginalInput, RemoteReport, SessionEvent, SessionId,
 };
 use hastmon_core::time::{Duration, Instant};
 use hastmon_core::types::{Role, State};
@@ -207,7 +208,7 @@ impl World {
 
     fn end(&mut self, hurry: bool) {
         self.told_to_end = true;
-        self.tell(WorkerInput::Order(Order::End { reason: "told to".into(), hurry, successor: None }));
+        self.tell(WorkerInput::Order(Order::End { reason: "told to".into(), successor: hurry.then(|| "a".into()) }));
     }
 
     /// A process of the script ends; or one that did long ago, or never was.
@@ -319,11 +320,9 @@ impl World {
                 Action::Watch { .. } => {}
                 Action::Say(..)
                 | Action::Original(OriginalAction::Connect(..) | OriginalAction::Disconnect(_))
-                | Action::Tell(Finding::Ask(_))
-                | Action::Tell(Finding::Release(_))
-                | Action::Tell(Finding::Won(_))
-                | Action::Tell(Finding::HandOverRefused(_))
-                | Action::Tell(Finding::PauseHeard(_))
+                | Action::Ask(_)
+                | Action::Release(_)
+                | Action::NoHandOver(_)
                 | Action::FenceMyself
                 | Action::Reboot => panic!("{action:?} among originals"),
                 Action::TerminateHook(id) => {
@@ -354,12 +353,12 @@ impl World {
                 Action::Original(OriginalAction::Complain(address)) => {
                     assert!(self.role == Role::Watchdog && self.secondaries.contains(&address.text));
                 }
-                Action::Tell(Finding::Complained) => assert_eq!(self.role, Role::Watchdog),
-                Action::Tell(Finding::PrimaryGone(_)) => assert_eq!(self.role, Role::Secondary),
-                Action::Tell(Finding::Report(report)) => self.check_report(&report),
+                Action::Event(Event::Complaining { .. }) => assert_eq!(self.role, Role::Watchdog),
+
                 Action::Event(event) => self.note(&event),
                 Action::Exit(farewell) => self.exit(farewell),
             }
+            self.check_remotes();
         }
         let deadline = self.worker.next_deadline();
         let is_due = self.farewell.is_none() && deadline.is_some_and(|deadline| deadline <= self.now);
@@ -404,11 +403,12 @@ impl World {
         self.links.insert(link, kind);
     }
 
-    fn check_report(&self, report: &Report) {
+    fn check_remotes(&self) {
+        let Some(remotes) = self.worker.tenure.as_ref().map(|tenure| tenure.remotes(self.now)) else { return };
         let is_ours =
             |remote: &RemoteReport| matches!(remote, RemoteReport::Polled(..)) == (self.role == Role::Watchdog);
-        assert!(report.remotes.iter().all(is_ours));
-        assert_eq!(report.remotes.len(), if self.role == Role::Init { 0 } else { self.remotes });
+        assert!(remotes.iter().all(is_ours));
+        assert_eq!(remotes.len(), if self.role == Role::Init { 0 } else { self.remotes });
     }
 
     fn note(&mut self, event: &Event) {

@@ -13,7 +13,6 @@ use crate::event::Event;
 use crate::rate_limit::RateLimit;
 use crate::succession::{Earlier, Found};
 use crate::supervisor::{Common, Context, Supervisor, WorkerExit};
-use crate::tenure;
 use crate::time::{Duration, Instant};
 use crate::told::explain::refusal;
 use crate::ways::{self, Ways};
@@ -118,8 +117,7 @@ impl Daemon {
         found: Found,
     ) -> (Self, Vec<Action>) {
         let common = Common::new(seed, found.names.clone());
-        #[cfg(test)]
-        let common = Common { is_whole: found.is_whole, ..common };
+
         let mut daemon = Self {
             config: Config { resources: Vec::new(), ..config.clone() },
             digest: 0,
@@ -205,10 +203,9 @@ impl Daemon {
             }
             Input::Account(id, account) => self.of(pass, id, |supervisor, cx| supervisor.on_account(cx, account)),
             Input::Original(id, said) => {
-                self.of(pass, id, |supervisor, _| supervisor.tell(now, tenure::Input::Original(said)))
+                self.of(pass, id, |supervisor, cx| supervisor.attend(cx, |tenure| tenure.on_original(said)))
             }
-            #[cfg(test)]
-            Input::Worker(id, finding) => self.of(pass, id, |supervisor, cx| supervisor.on_finding(cx, id, finding)),
+
             Input::HeardOut(id) => self.of(pass, id, |supervisor, cx| supervisor.on_heard_out(cx, id)),
             Input::FenceLooked { resource, node, cut_off } => {
                 if cut_off.is_some() {
@@ -324,7 +321,7 @@ impl Daemon {
         let now = pass.now;
         for _ in 0..MAX_STEPS {
             for ((id, session), event) in core::mem::take(&mut self.common.links.news) {
-                self.of(pass, id, |supervisor, _| supervisor.tell(now, tenure::Input::Link(session, event)));
+                self.of(pass, id, |supervisor, cx| supervisor.on_session(cx, session, event));
             }
             let mut cx = Context { now, common: &mut self.common, out: pass.out };
             self.resources.due(now).for_each(|supervisor| supervisor.on_timer(&mut cx));

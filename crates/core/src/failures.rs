@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use crate::config::{Part, Program};
 use crate::hooks::{Exit, Finished, Hook, Outcome, SignalName};
 
-/// The last lines of what a call has printed that are kept: the reason stands there, and each report carries them.
+/// The last lines of what a call has printed that are kept: the reason stands there.
 const LINES: usize = 5;
 
 /// How a script among the parts begins what is said of it.
@@ -219,11 +219,11 @@ impl Failures {
 
     /// What matters now: the call that keeps the resource from running or from being stopped first. `ends_often`: it does not stay up, and what it said
     /// at its last end matters as well.
-    pub(crate) fn told(&self, ends_often: bool) -> Vec<Failure> {
+    pub(crate) fn told(&self, ends_often: bool) -> impl Iterator<Item = &Failure> {
         let start = self.start.as_ref().filter(|start| !start.outcome.is_success() || self.is_start_doubted);
         // While it is down `status` may say the same.
         let end = self.end.as_ref().filter(|_| ends_often && self.status.is_none());
-        [start, self.stop.as_ref(), self.status.as_ref(), end].into_iter().flatten().cloned().collect()
+        [start, self.stop.as_ref(), self.status.as_ref(), end].into_iter().flatten()
     }
 }
 
@@ -238,7 +238,7 @@ mod tests {
     }
 
     fn told(failures: &Failures) -> Vec<String> {
-        failures.told(false).iter().map(|failure| format!("{failure} [{}]", failure.output.join("/"))).collect()
+        failures.told(false).map(|failure| format!("{failure} [{}]", failure.output.join("/"))).collect()
     }
 
     #[test]
@@ -281,11 +281,11 @@ mod tests {
         let finished = Finished { hook: Hook::Status, outcome: Outcome::Ended(Exit::Code(0)), took: Duration::ZERO };
         let mut failures = Failures::default();
         failures.note(&finished, &exec, &["process /bin/webd: it is on another host, too".to_string()]);
-        let told = failures.told(false);
+        let told = failures.told(false).cloned().collect::<Vec<_>>();
         assert_eq!(told[0].with_last_line(), "status: process /bin/webd: it is on another host, too");
         assert!(!told[0].is_of_status());
         failures.note(&finished, &exec, &["process /bin/webd: runs".to_string()]);
-        assert_eq!(failures.told(false), []);
+        assert_eq!(failures.told(false).cloned().collect::<Vec<_>>(), []);
     }
 
     #[test]
@@ -303,7 +303,7 @@ mod tests {
             "process /bin/webd: /bin/webd has ended; its last words: Address already in use; all of them: /x.log";
         let finished = |hook, code| Finished { hook, outcome: Outcome::Ended(Exit::Code(code)), took: Duration::ZERO };
         let told = |failures: &Failures, ends_often| {
-            failures.told(ends_often).iter().map(Failure::with_last_line).collect::<Vec<_>>()
+            failures.told(ends_often).map(Failure::with_last_line).collect::<Vec<_>>()
         };
         let mut failures = Failures::default();
         failures.note(&finished(Hook::Start, 0), &exec, &[]);
@@ -314,7 +314,7 @@ mod tests {
         failures.note(&finished(Hook::Start, 0), &exec, &[]);
         failures.note(&finished(Hook::Status, 0), &exec, &[]);
         assert_eq!((told(&failures, true), told(&failures, false)), (Vec::from([end.clone()]), Vec::new()));
-        assert!(!failures.told(true)[0].is_of_status(), "it does say whether it runs");
+        assert!(!failures.told(true).cloned().collect::<Vec<_>>()[0].is_of_status(), "it does say whether it runs");
         // What somebody has stopped has not ended by itself.
         failures.note(&finished(Hook::Stop, 0), &exec, &[]);
         failures.note(&finished(Hook::Status, 1), &exec, &["stopped".to_string()]);
@@ -334,10 +334,10 @@ mod tests {
         let mut failures = Failures::default();
         failures.note(&finished(Hook::Start, 0), &exec, &[]);
         failures.note(&finished(Hook::Status, 1), &exec, &[words.to_string()]);
-        assert_eq!(failures.told(false)[0].to_string(), format!("start: {words}"));
+        assert_eq!(failures.told(false).cloned().collect::<Vec<_>>()[0].to_string(), format!("start: {words}"));
         // Nothing new is said of one that was not started again.
         failures.note(&finished(Hook::Status, 1), &exec, &[]);
-        assert_eq!(failures.told(false)[0].to_string(), format!("start: {words}"));
+        assert_eq!(failures.told(false).cloned().collect::<Vec<_>>()[0].to_string(), format!("start: {words}"));
     }
 
     #[test]
@@ -347,14 +347,17 @@ mod tests {
         let finished = |hook, code| Finished { hook, outcome: Outcome::Ended(Exit::Code(code)), took: Duration::ZERO };
         let mut failures = Failures::default();
         failures.note(&finished(Hook::Status, 2), &exec, &lines);
-        let [said] = &failures.told(false)[..] else { panic!("{failures:?}") };
+        let [said] = &failures.told(false).cloned().collect::<Vec<_>>()[..] else { panic!("{failures:?}") };
         assert_eq!((said.to_string(), said.with_last_line()), {
             let told = "status: unit nginx: does not run".to_string();
             (told.clone(), told)
         });
         // What does not come from a part is told as of a script.
         failures.note(&finished(Hook::Start, 1), &exec, &lines[..1]);
-        assert_eq!(failures.told(false)[0].with_last_line(), "start: exit code 1: a word of a script");
+        assert_eq!(
+            failures.told(false).cloned().collect::<Vec<_>>()[0].with_last_line(),
+            "start: exit code 1: a word of a script"
+        );
     }
 
     #[test]

@@ -10,8 +10,6 @@ use alloc::collections::BTreeMap;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
-use serde::{Deserialize, Serialize};
-
 use crate::config::Resource;
 use crate::lease::{Voters, with_drift};
 use crate::pair::{STEP_BEATS, head_start, is_fenced_pair, is_pair};
@@ -28,29 +26,22 @@ use rivals::Rivals;
 /// After a call that failed there is a pause, twice as long each time: what a switch that restarts takes, and no more lines in the log than are read.
 const FIRST_PAUSE: Duration = Duration::from_secs(5);
 const LONGEST_PAUSE: Duration = Duration::from_secs(60);
-/// A tenure reports at every second heartbeat at least.
+/// A tenure that is awake has a turn at every second heartbeat at least.
 const REPORT_BEATS: u32 = 2;
 /// Who wakes later than by this part of a lease was asleep, and has heard nobody meanwhile.
 const LATE_PARTS: u32 = 8;
-/// Answers within this part of a heartbeat are one moment: each would be a report of its own.
-const ROUND_PARTS: u32 = 4;
 
-/// What a tenure has heard of the other nodes, for its supervisor.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// Whom the other nodes miss, by their last answers.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Testimony {
     /// When each has answered last.
     answered: Vec<(String, Instant)>,
-    /// When one has last answered that it is primary and runs the resource, and which.
-    primary_answered: Option<(Instant, String)>,
-    /// Who has renewed the vote of another node, as that says.
-    #[serde(default)]
-    holder: Option<String>,
     /// Those that say whom they miss.
     witnesses: Vec<String>,
     missed: BTreeMap<String, MissedBy>,
 }
 
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct MissedBy {
     /// The highest epoch for which it has got a vote.
     epoch: u64,
@@ -80,17 +71,11 @@ impl Testimony {
         others: impl Iterator<Item = Witness<'a>>,
     ) -> Self {
         let mut testimony = Self::default();
-        let grain = u64::try_from((settings.heartbeat_interval / ROUND_PARTS).as_nanos()).unwrap_or(u64::MAX).max(1);
+
         for Witness { node, since, answered, heard } in others {
-            let moment = Instant::from_nanos(answered.as_nanos().div_ceil(grain).saturating_mul(grain));
-            testimony.answered.push((node.to_string(), moment));
+            testimony.answered.push((node.to_string(), answered));
             let Some(heard) = heard else { continue };
-            if heard.says_it_runs() {
-                testimony.primary_answered = testimony.primary_answered.max(Some((moment, node.to_string())));
-            }
-            if heard.bound_holds && testimony.holder.is_none() {
-                testimony.holder.clone_from(&heard.bound);
-            }
+
             // It would not vote with this node, and the holder may have a majority of the nodes that it counts.
             if heard.counts_others_than(voters) {
                 continue;
@@ -109,25 +94,6 @@ impl Testimony {
             }
         }
         testimony
-    }
-
-    #[cfg(test)]
-    pub(crate) fn of_primary(at: Instant) -> Self {
-        Self { primary_answered: Some((at, "b".to_string())), ..Self::default() }
-    }
-
-    #[cfg(test)]
-    pub(crate) fn of_holder(node: &str) -> Self {
-        Self { holder: Some(node.to_string()), ..Self::default() }
-    }
-
-    /// Who has the lease, as far as other nodes know.
-    pub(crate) fn holder(&self) -> Option<&str> {
-        self.holder.as_deref()
-    }
-
-    pub(crate) fn primary_answered(&self) -> Option<(Instant, &str)> {
-        self.primary_answered.as_ref().map(|(at, node)| (*at, node.as_str()))
     }
 }
 
@@ -304,11 +270,14 @@ impl Fence {
         self.others.iter_mut().filter(|(node, _)| is_refused_by(node)).for_each(|(_, other)| other.heard = now);
     }
 
-    /// The tenure has reported. When others have answered is true however old it is.
-    pub(crate) fn note_report(&mut self, now: Instant, settings: &Resource, testimony: &Testimony) {
-        for (node, at) in &testimony.answered {
-            self.heard(*at, node, false);
-        }
+    /// The tenure has had a turn. When others have answered is true however old it is.
+    pub(crate) fn note_answers<'a>(
+        &mut self,
+        now: Instant,
+        settings: &Resource,
+        others: impl Iterator<Item = Witness<'a>>,
+    ) {
+        others.for_each(|other| self.heard(other.answered, other.node, false));
         // The first one may have waited long for the tenure of the daemon before, which alone has heard the answers meanwhile.
         if self.told == Instant::default() {
             self.wake(now);
@@ -319,7 +288,7 @@ impl Fence {
         self.told = now;
     }
 
-    /// Whether what it has reported may still be so: a calm one does not know.
+    /// Whether what it has heard may still be so: a calm one does not know.
     pub(crate) fn is_told(&self, now: Instant, settings: &Resource) -> bool {
         now >= self.trusted_from && self.is_recent(now, settings)
     }

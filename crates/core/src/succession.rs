@@ -32,9 +32,6 @@ pub struct Found {
     pub roles: Roles,
     /// What names stood for, as the daemon before has found it.
     pub names: Names,
-    /// Otherwise the test plays the tenures.
-    #[cfg(test)]
-    pub is_whole: bool,
 }
 
 /// The same of one resource.

@@ -11,7 +11,6 @@ use crate::daemon::ids::{ConnId, WorkerId};
 use crate::event::{Event, RoleReason, WorkerFault};
 use crate::originals::primaries::Originals;
 use crate::started::Started;
-use crate::tenure::report::Report;
 use crate::time::Instant;
 use crate::types::Role;
 
@@ -20,6 +19,7 @@ pub(crate) mod context;
 mod ends;
 mod fencing;
 mod inherited;
+mod known;
 mod latest;
 mod liveness;
 mod missed;
@@ -33,7 +33,6 @@ mod parts;
 mod pausing;
 pub(crate) mod peers;
 mod process;
-mod reports;
 mod role;
 mod secrets;
 pub(crate) mod standby;
@@ -84,7 +83,6 @@ pub struct Supervisor {
 
     worker: Process,
     latest: Latest,
-    report: Option<Report>,
     /// The role that the script has been told of, by the guardian that was started last.
     told: Role,
     /// The role that it knew before.
@@ -149,7 +147,7 @@ impl Supervisor {
             hold_off_until: None,
             worker: Process::None,
             latest: Latest::new(now, Started::default(), false),
-            report: None,
+
             told: Role::Init,
             told_before: Role::Init,
             ends: Ends::default(),
@@ -212,8 +210,8 @@ impl Supervisor {
 
     /// Complaints that count: a watchdog's own, or those heard.
     pub fn complaints(&self, now: Instant) -> u32 {
-        let complaints = if self.role == Role::Watchdog { &self.latest.watch.complaints } else { &self.complaints };
-        complaints.within(now, self.settings.complaint_interval)
+        let own = self.latest.tenure().filter(|_| self.role == Role::Watchdog).map(|tenure| &tenure.base.complaints);
+        own.unwrap_or(&self.complaints).within(now, self.settings.complaint_interval)
     }
 
     /// That it leaves, for a node that calls, or for an operator.

@@ -1,18 +1,20 @@
-//! The tenure of one role: all of a resource's state that is made anew when its role or its guardian changes. It is a part of the
-//! [`Supervisor`](crate::supervisor::Supervisor), which chooses the role.
+//! The tenure of one role: all of a resource's state that is made anew when its role or its guardian changes. It is a field of the
+//! [`Supervisor`](crate::supervisor::Supervisor), which reads it (`known.rs`) and changes it (`duties.rs`, `ending.rs`) between [`Tenure::attend`] and
+//! [`Tenure::finish_turn`].
 //!
 //! When to start and stop stands in `primary.rs` and `secondary.rs`, the lease and the other nodes in `members.rs`, the guardian as it is known here in
 //! `ward.rs`. No hook is run here and no connection is held.
 
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
-use alloc::string::{String, ToString};
+use alloc::string::String;
 use alloc::vec::Vec;
 
+use crate::complaints::Complaints;
 use crate::config::Address;
-use crate::config::Resource;
 use crate::event::{Event, GiveUp};
 use crate::failures::Failures;
+use crate::guardian::words::Brief;
 use crate::guardian::words::{Account, Command, Deed, Permit};
 use crate::hooks::Hook;
 use crate::lateness::Lateness;
@@ -29,13 +31,13 @@ mod calls;
 mod ending;
 mod handover;
 
-pub(crate) mod finding;
-pub(crate) mod input;
+mod duties;
+pub(crate) mod farewell;
+mod known;
 mod members;
-mod obedience;
-pub(crate) mod order;
+
 mod primary;
-pub(crate) mod report;
+
 mod routine;
 mod secondary;
 pub(crate) mod session;
@@ -50,26 +52,27 @@ pub use action::Action;
 pub use assignment::{Assignment, LeasePart};
 pub(crate) use base::Base;
 use base::{EndMode, Ending};
-pub use finding::Finding;
 use handover::Handover;
-pub use input::Input;
-use members::Members;
-pub use order::Order;
+
+pub use farewell::Farewell;
+pub use members::Members;
 use primary::Primary;
-pub use report::{Farewell, LeaseReport, MAX_STATUSES, RemoteReport, Report};
 use secondary::Secondary;
-pub use session::{SessionEvent, SessionId};
+pub use session::{RemoteReport, SessionEvent, SessionId};
 use spacing::Spacing;
 use ward::Ward;
 use watch::Watch;
 
-/// Why a primary has not even asked `status`.
-const ROLE_LASTS: &str = "the script has not ended for the event `role`, which may take until hook_timeout";
-
 /// The role machine and what the roles share.
 #[derive(Debug)]
 pub struct Tenure {
-    base: Base,
+    pub(crate) base: Base,
+    /// The time of the last turn,
+    now: Instant,
+    /// and whether that is still to be finished.
+    is_attended: bool,
+    /// It has had a turn with a guardian or with a lease: before that it knows nothing.
+    pub(crate) has_begun: bool,
     duty: Duty,
     /// The other nodes and the lease; `None` among originals.
     members: Option<Box<Members>>,
@@ -113,15 +116,19 @@ impl Duty {
 
 impl Tenure {
     /// Takes up a role.
-    pub fn new(now: Instant, assignment: Assignment) -> (Box<Self>, Vec<Action>) {
+    pub fn new(now: Instant, assignment: Assignment) -> Box<Self> {
         let mut tenure = Self::of(now, assignment);
         if matches!(tenure.duty, Duty::Init) {
             tenure.end(Farewell::AsOrdered, "", EndMode::Orderly);
         }
         // The lease that it was to keep may be over by now.
         tenure.look_at_the_clock(now);
-        let actions = tenure.finish_turn(now);
-        (tenure, actions)
+        tenure
+    }
+
+    /// What a new guardian is told with its charge.
+    pub fn first_brief(&mut self) -> Brief {
+        self.base.ward.flush(self.now, self.base.heartbeat(), self.will()).1.unwrap_or_default()
     }
 
     fn of(now: Instant, assignment: Assignment) -> Box<Self> {
@@ -139,7 +146,7 @@ impl Tenure {
             ward,
             finished: VecDeque::new(),
             last_status: None,
-            statuses: Vec::new(),
+
             status_took: Duration::ZERO,
             spacing: Spacing::new(is_one_of_many),
             failures: Failures::default(),
@@ -157,8 +164,7 @@ impl Tenure {
             must_stop: role != Role::Watchdog && lease.as_ref().is_some_and(|part| part.must_stop),
             hands_over: false,
             next_link: 1,
-            reported: None,
-            report_due: now,
+            complaints: Complaints::default(),
             lateness: Lateness::default(),
             out: Vec::new(),
         };
@@ -182,6 +188,9 @@ impl Tenure {
         });
         Box::new(Self {
             base,
+            now,
+            is_attended: true,
+            has_begun: false,
             duty,
             members,
             calm_since: now,
@@ -193,35 +202,35 @@ impl Tenure {
         })
     }
 
-    /// Something happened: what shall be done?
-    pub fn handle(&mut self, now: Instant, input: Input) -> Vec<Action> {
+    /// Begins a turn, unless one is under way. The clock comes before all news. `None`: the tenure is over.
+    pub fn attend(&mut self, now: Instant) -> Option<&mut Self> {
         if self.farewell().is_some() {
-            return Vec::new();
+            return None;
         }
-        self.note_lateness(now);
-        self.look_at_the_clock(now);
-        match input {
-            Input::Timer => {}
-            Input::Order(order) => self.obey(now, order),
-            Input::Account(account) => self.on_account(now, account),
-            Input::ScriptFree => self.base.ward.hold(None),
-            Input::Link(link, event) => {
-                if let Some(members) = &mut self.members {
-                    members.on_link(now, &mut self.base, link, event);
-                }
-            }
-            Input::Original(said) => match (said, &mut self.duty) {
-                (OriginalInput::Link(link, event), Duty::Primary(primary)) => {
-                    primary.on_link(now, &mut self.base, link, event)
-                }
-                (OriginalInput::Polled { link, answer }, Duty::Polls(polls)) => {
-                    polls.on_answer(&mut self.base, link, answer);
-                }
-                (said, Duty::Secondary(secondary)) => secondary.hear_original(now, &mut self.base, said),
-                (said, _) => turn_away(&mut self.base, &said),
-            },
+        if !self.is_attended || self.now != now {
+            self.note_lateness(now);
+            (self.now, self.is_attended) = (now, true);
+            self.look_at_the_clock(now);
         }
-        self.finish_turn(now)
+        Some(self)
+    }
+
+    /// News of a session with another node.
+    pub fn on_session(&mut self, session: SessionId, event: SessionEvent) {
+        if let Some(members) = &mut self.members {
+            members.on_link(self.now, &mut self.base, session, event);
+        }
+    }
+
+    /// Something comes from a node of hastmon 0.3.
+    pub fn on_original(&mut self, said: OriginalInput) {
+        let (now, base) = (self.now, &mut self.base);
+        match (said, &mut self.duty) {
+            (OriginalInput::Link(link, event), Duty::Primary(primary)) => primary.on_link(now, base, link, event),
+            (OriginalInput::Polled { link, answer }, Duty::Polls(polls)) => polls.on_answer(now, base, link, answer),
+            (said, Duty::Secondary(secondary)) => secondary.hear_original(now, base, said),
+            (said, _) => turn_away(base, &said),
+        }
     }
 
     /// Takes an account from which nothing follows but that a brief has come; says whether it is one.
@@ -236,7 +245,9 @@ impl Tenure {
         is_receipt
     }
 
-    fn on_account(&mut self, now: Instant, account: Account) {
+    /// The guardian has spoken.
+    pub fn on_account(&mut self, account: Account) {
+        let now = self.now;
         if self.is_dormant() {
             self.begin(now);
         }
@@ -264,8 +275,12 @@ impl Tenure {
         }
     }
 
-    /// When [`handle`](Self::handle) wants to be called with [`Input::Timer`] at the latest.
+    /// When it wants its next turn.
+    #[must_use]
     pub fn next_deadline(&self) -> Option<Instant> {
+        if self.is_attended {
+            return Some(self.now);
+        }
         let ward = self.base.ward.next_deadline(self.base.heartbeat()).filter(|_| self.farewell().is_none());
         self.due().into_iter().chain(ward).min()
     }
@@ -311,19 +326,6 @@ impl Tenure {
             Duty::Secondary(_) => Role::Secondary,
             Duty::Watchdog { .. } | Duty::Polls(_) => Role::Watchdog,
         }
-    }
-
-    pub(crate) const fn ward(&self) -> &Ward {
-        &self.base.ward
-    }
-
-    pub(crate) const fn ward_mut(&mut self) -> &mut Ward {
-        &mut self.base.ward
-    }
-
-    /// The settings in force.
-    pub fn resource(&self) -> &Resource {
-        &self.base.resource
     }
 
     /// Everything that depends on the time or on a hook that is over.
@@ -378,7 +380,6 @@ impl Tenure {
         let is_ending = self.base.ending.is_some();
         for news in members.take_news() {
             match (news, &mut self.duty) {
-                (members::News::Won(grant), Duty::Secondary(_)) if !is_ending => self.base.tell(Finding::Won(grant)),
                 (members::News::Outranked { remote, theirs }, Duty::Primary(primary)) => {
                     let ours = self.base.resource.priority;
                     primary.outranked_by(GiveUp::Outranked { remote, theirs, ours });
@@ -457,8 +458,12 @@ impl Tenure {
         }));
     }
 
-    fn finish_turn(&mut self, now: Instant) -> Vec<Action> {
+    /// All that follows from the news of this turn, and from the time.
+    pub fn finish_turn(&mut self) -> Vec<Action> {
+        let now = self.now;
+        self.is_attended = false;
         if !self.is_dormant() {
+            self.has_begun = true;
             self.tick(now);
         }
         // A machine that is late has the more reason to be calm.
@@ -468,46 +473,9 @@ impl Tenure {
             self.calm_since = now;
         }
         // The guardian first: a question may free votes sooner than its permit has said so far.
-        let (heartbeat, will) = (self.base.heartbeat(), self.will());
-        let mut actions = self.base.ward.flush(now, heartbeat, will);
-        let report = (!self.is_dormant()).then(|| self.report(now));
-        if let Some(report) =
-            report.filter(|report| self.base.reported.as_ref() != Some(report) || now >= self.base.report_due)
-        {
-            self.base.report_due = now + heartbeat / 2;
-            self.base.reported = Some(report.clone());
-            let report = Report { statuses: core::mem::take(&mut self.base.statuses), ..report };
-            // Whoever acts on what follows may ask for the report.
-            actions.push(Action::Tell(Finding::Report(Box::new(report))));
-        }
-        actions.extend(core::mem::take(&mut self.base.out));
-        actions
-    }
-
-    fn report(&self, now: Instant) -> Report {
-        let remotes = match (&self.members, &self.duty) {
-            (Some(members), _) => members.remotes(now, &self.base),
-            (None, Duty::Primary(primary)) => primary.remotes(),
-            (None, Duty::Secondary(secondary)) => secondary.remotes(&self.base.resource),
-            (None, Duty::Polls(polls)) => polls.reports(),
-            (None, Duty::Watchdog { .. } | Duty::Init) => Vec::new(),
-        };
-        let ended = if let Duty::Primary(primary) = &self.duty { primary.ended_often(now).unwrap_or(0) } else { 0 };
-        let mut lease = self.members.as_deref().map(|members| members.report(now, &self.base));
-        if let (Some(lease), Duty::Primary(primary)) = (&mut lease, &self.duty)
-            && self.base.ending.is_none()
-            && lease.waits.is_none()
-        {
-            // It has the lease, and something else keeps it from starting.
-            let is_slow =
-                self.members.as_deref().is_some_and(|members| now.since(members.began()) >= self.base.heartbeat());
-            let is_told = is_slow && matches!(self.base.ward.calls().next(), Some(Hook::Role { .. }));
-            lease.waits = primary.waits_for().or(is_told.then_some(ROLE_LASTS)).map(ToString::to_string);
-        }
-        let lateness = self.base.lateness.worst(now, self.base.heartbeat());
-        let (state, attempts, statuses) = (self.base.state, self.base.attempts, Vec::new());
-        let failures = self.base.failures.told(ended > 0);
-        Report { state, attempts, ended, remotes, lease, lateness, statuses, failures }
+        let (deadline, brief) = self.base.ward.flush(now, self.base.heartbeat(), self.will());
+        self.base.out.splice(..0, deadline.map(Action::Deadline).into_iter().chain(brief.map(Action::Brief)));
+        core::mem::take(&mut self.base.out)
     }
 }
 

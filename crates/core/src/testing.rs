@@ -16,8 +16,8 @@ use crate::hooks::{Call, Exit, Hook};
 use crate::originals::action::OriginalAction;
 use crate::originals::input::OriginalInput;
 use crate::supervisor::WorkerExit;
-use crate::tenure::finding::Finding;
-use crate::tenure::{Assignment, Farewell, Order, Report, SessionEvent, SessionId};
+use crate::tenure::{Assignment, Farewell, SessionEvent, SessionId};
+use crate::testing::orders::Order;
 use crate::time::{Duration, Instant};
 use crate::types::{Role, State};
 use crate::wire::nv::List;
@@ -28,6 +28,7 @@ use worker::{Action, Input, Worker};
 mod bench;
 pub(crate) mod lease;
 pub(crate) mod net;
+pub(crate) mod orders;
 pub(crate) mod supervised;
 pub(crate) mod worker;
 
@@ -150,7 +151,6 @@ pub(crate) struct Bench {
     /// Ends every hook at once; without it the test does.
     pub(crate) script: Option<Script>,
     pub(crate) running: Vec<Call>,
-    pub(crate) report: Option<Report>,
     pub(crate) farewell: Option<Farewell>,
 }
 
@@ -167,8 +167,7 @@ impl Bench {
 
     pub(crate) fn of(assignment: Assignment, script: Option<Script>) -> Self {
         let (worker, actions) = Worker::new(START, assignment);
-        let mut bench =
-            Self { worker, now: START, actions: Vec::new(), script, running: Vec::new(), report: None, farewell: None };
+        let mut bench = Self { worker, now: START, actions: Vec::new(), script, running: Vec::new(), farewell: None };
         bench.note(actions);
         bench.play();
         bench
@@ -183,7 +182,7 @@ impl Bench {
             assert_eq!(self.farewell, None, "it does something after its end: {action:?}");
             match &action {
                 Action::RunHook(call) => self.running.push(call.clone()),
-                Action::Tell(Finding::Report(report)) => self.report = Some((**report).clone()),
+
                 Action::Exit(farewell) => self.farewell = Some(farewell.clone()),
                 _ => {}
             }
@@ -215,7 +214,7 @@ impl Bench {
     }
 
     pub(crate) fn end(&mut self) {
-        self.order(Order::End { reason: "the test is over".to_string(), hurry: false, successor: None });
+        self.order(Order::End { reason: "the test is over".to_string(), successor: None });
     }
 
     fn exited(&mut self, id: u64, exit: Exit) {
@@ -286,8 +285,12 @@ impl Bench {
         self.take().into_iter().filter_map(event).collect()
     }
 
+    pub(crate) fn tenure(&self) -> &crate::tenure::Tenure {
+        self.worker.tenure.as_ref().unwrap()
+    }
+
     pub(crate) fn state(&self) -> State {
-        self.report.as_ref().unwrap().state
+        self.tenure().state()
     }
 
     /// The attempt to connect to a remote, or the poll of it, that was begun last.

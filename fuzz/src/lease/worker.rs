@@ -1,5 +1,6 @@
 //! A worker among nodes, and below a main daemon, that say anything.
 
+use super::super::orders::Order;
 use super::*;
 
 struct Nodes {
@@ -133,7 +134,10 @@ impl Nodes {
     }
 
     fn end(&mut self, hurry: bool) {
-        self.tell(WorkerInput::Order(Order::End { reason: "told to".into(), hurry, successor: Some("b".into()) }));
+        self.tell(WorkerInput::Order(Order::End {
+            reason: "told to".into(),
+            successor: Some(if hurry { "a" } else { "b" }.into()),
+        }));
     }
 
     fn end_hook(&mut self, id: u64, exit: Exit) {
@@ -214,12 +218,12 @@ impl Nodes {
                         Ok(std::mem::discriminant(&said))
                     );
                 }
-                WorkerAction::Tell(Finding::Ask(ask)) => self.round = ask.round,
-                WorkerAction::Tell(Finding::Won(_)) => assert_eq!(self.role, Role::Secondary),
-                WorkerAction::Tell(Finding::Report(report)) => {
-                    assert!(report.lease.is_none_or(|lease| lease.votes <= lease.voters));
+                WorkerAction::Ask(ask) => {
+                    self.round = ask.round;
+                    let members = self.worker.tenure.as_ref().and_then(|tenure| tenure.members());
+                    assert!(members.is_none_or(|members| members.votes() <= members.voters()));
                 }
-                WorkerAction::Tell(said) => assert!(!matches!(said, Finding::PrimaryGone(_)), "with the lease"),
+                WorkerAction::Release(_) | WorkerAction::NoHandOver(_) => {}
                 WorkerAction::Event(event) => assert!(!event.to_string().is_empty()),
                 WorkerAction::Exit(farewell) => self.farewell = Some(farewell),
                 WorkerAction::FenceMyself | WorkerAction::Watch { .. } | WorkerAction::Reboot => {}

@@ -143,14 +143,6 @@ pub enum Action {
     Exit,
     /// End as well, and leave running what runs: the next daemon goes on with it.
     Leave,
-    /// For tests that play the tenure themselves: it would begin with this,
-    #[cfg(test)]
-    #[expect(missing_docs, reason = "as in the others")]
-    Assigned { id: WorkerId, assignment: Box<crate::tenure::assignment::Assignment> },
-    /// and be told this.
-    #[cfg(test)]
-    #[expect(missing_docs, reason = "as in the others")]
-    Order { id: WorkerId, order: crate::tenure::order::Order },
 }
 
 /// How a link is opened.

@@ -100,9 +100,6 @@ pub enum Input {
     Account(WorkerId, Account),
     /// Something comes from a node of hastmon 0.3, for the resource of this guardian.
     Original(WorkerId, OriginalInput),
-    /// From tests that play the tenure themselves.
-    #[cfg(test)]
-    Worker(WorkerId, crate::tenure::Finding),
     /// It has said no more than that ([`Action::HearOut`](super::Action::HearOut)).
     HeardOut(WorkerId),
     /// Before the fence script is called this host has looked at its own network.

@@ -9,7 +9,7 @@ use super::{Caller, ConnId, Daemon, Pass, STOPPING};
 use crate::config::{Address, Resource};
 use crate::event::RoleReason;
 use crate::supervisor::Supervisor;
-use crate::tenure::report::RemoteReport;
+use crate::tenure::session::RemoteReport;
 use crate::time::Instant;
 use crate::types::{ErrorCode, Role};
 use crate::wire::detail::LostWay;
@@ -170,10 +170,9 @@ impl Daemon {
 
     pub(super) fn status_of(&self, now: Instant, supervisor: &Supervisor) -> ResourceStatus {
         let settings = supervisor.settings();
-        let report = supervisor.report();
+        let remotes = supervisor.tenure().map_or_else(Vec::new, |tenure| tenure.remotes(now));
         let remote_status = |(at, address): (usize, &Address)| {
-            let known = report.and_then(|report| report.remotes.get(at));
-            let (state, role) = match known {
+            let (state, role) = match remotes.get(at) {
                 None => (None, None),
                 Some(RemoteReport::Connected(true)) => (Some("connected".to_string()), None),
                 Some(RemoteReport::Connected(false)) => (Some("disconnected".to_string()), None),
@@ -198,7 +197,9 @@ impl Daemon {
             complaints_critical: settings.complaint_count,
             complaints_interval: settings.complaint_interval,
             heartbeat: settings.heartbeat_interval,
-            worker: report.map(|report| WorkerStatus { state: report.state, attempts: report.attempts }),
+            worker: supervisor
+                .tenure()
+                .map(|tenure| WorkerStatus { state: tenure.state(), attempts: tenure.attempts() }),
             stuck_for: supervisor.stuck_for(now),
             lines: crate::told::status::lines(supervisor.role(), &detail),
             detail: Some(detail),

@@ -118,9 +118,8 @@ fn nobody_is_fenced_who_is_heard_or_has_said_goodbye_or_never_had_a_vote() {
         |node| node.fence.heard(node.now, "b", true),
         |node| node.wants = false,
         |node| {
-            let answered = vec![("b".to_string(), node.now + s(9))];
-            let testimony = Testimony { answered, ..Testimony::default() };
-            node.fence.note_report(node.now, &node.settings, &testimony);
+            let b = Witness { node: "b", since: START, answered: node.now + s(9), heard: None };
+            node.fence.note_answers(node.now, &node.settings, [b].into_iter());
         },
         |node| node.testimony.missed.clear(),
     ];
@@ -322,7 +321,7 @@ fn what_has_waited_while_this_process_stood_still_is_no_testimony_until_a_heartb
     let (mut fence, settings) = (node.fence, node.settings);
     let is_told = |fence: &Fence, at: u64| fence.is_told(START + ms(at), &settings);
     for (report, expected) in [(0, false), (900, false), (1_800, true), (3_800, true), (9_000, false), (9_900, false)] {
-        fence.note_report(START + ms(report), &settings, &Testimony::default());
+        fence.note_answers(START + ms(report), &settings, core::iter::empty());
         assert_eq!(is_told(&fence, report), expected, "{report}");
     }
     assert!(is_told(&fence, 10_000) && !is_told(&fence, 11_901), "and none is for ever");

@@ -10,8 +10,7 @@ use crate::hooks::Hook;
 use crate::originals::action::OriginalAction;
 use crate::tenure::action::Action;
 use crate::tenure::base::Base;
-use crate::tenure::finding::Finding;
-use crate::tenure::report::RemoteReport;
+use crate::tenure::session::RemoteReport;
 use crate::tenure::session::SessionId;
 use crate::tenure::unreached::Unreached;
 use crate::time::{Instant, next_beat};
@@ -74,7 +73,7 @@ impl Polls {
             // The silence may be mine: begin anew instead of complaining.
             base.event(Event::WokeLate { by: late });
         } else if self.round_open {
-            self.judge(base);
+            self.judge(now, base);
         }
         self.next_heartbeat = next_beat(self.next_heartbeat, now, base.heartbeat());
         self.round_open = true;
@@ -88,7 +87,13 @@ impl Polls {
     }
 
     /// One has answered, or why not. The round is over when all have.
-    pub(crate) fn on_answer(&mut self, base: &mut Base, link: SessionId, answer: Result<(Role, State), String>) {
+    pub(crate) fn on_answer(
+        &mut self,
+        now: Instant,
+        base: &mut Base,
+        link: SessionId,
+        answer: Result<(Role, State), String>,
+    ) {
         let Some(remote) = self.list.iter_mut().find(|remote| remote.poll == Some(link)) else { return };
         remote.poll = None;
         match answer {
@@ -107,18 +112,19 @@ impl Polls {
             }
         }
         if self.round_open && self.list.iter().all(|remote| remote.poll.is_none()) {
-            self.judge(base);
+            self.judge(now, base);
         }
     }
 
     /// The end of a round: the secondaries are told when no primary runs the resource.
-    fn judge(&mut self, base: &mut Base) {
+    fn judge(&mut self, now: Instant, base: &mut Base) {
         self.round_open = false;
         if self.list.iter().any(Polled::runs) {
             return base.set_state(State::Run);
         }
         base.set_state(State::Unknown);
-        base.tell(Finding::Complained);
+        let complains = base.count_complaint(now);
+        base.event(complains);
         base.call(Hook::Complain, "no primary runs the resource");
         for remote in self.list.iter().filter(|remote| matches!(remote.known, Some((Role::Secondary, _)))) {
             base.act(Action::Original(OriginalAction::Complain(remote.address.clone())));

@@ -11,7 +11,7 @@ use crate::hooks::Hook;
 use crate::originals::action::OriginalAction;
 use crate::tenure::action::Action;
 use crate::tenure::base::Base;
-use crate::tenure::report::RemoteReport;
+use crate::tenure::session::RemoteReport;
 use crate::tenure::session::SessionEvent;
 use crate::tenure::session::SessionId;
 use crate::tenure::unreached::Unreached;

@@ -11,8 +11,7 @@ use crate::originals::action::OriginalAction;
 use crate::originals::input::OriginalInput;
 use crate::tenure::action::Action;
 use crate::tenure::base::Base;
-use crate::tenure::finding::Finding;
-use crate::tenure::report::RemoteReport;
+use crate::tenure::session::RemoteReport;
 use crate::tenure::session::SessionId;
 use crate::time::{Duration, Instant};
 use crate::types::State;
@@ -100,7 +99,7 @@ impl Served {
     fn lost(base: &mut Base, gone: Option<Primary>, why: String) {
         let Some(primary) = gone else { return };
         base.act(Action::Original(OriginalAction::Disconnect(primary.link)));
-        base.tell(Finding::PrimaryGone(primary.link));
+
         base.event(Event::Disconnected { remote: primary.from, why });
         base.call(Hook::Disconnect, "connection from the primary lost");
     }

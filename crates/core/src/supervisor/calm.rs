@@ -20,9 +20,7 @@ use crate::lateness::Lateness;
 use crate::lease::rules::{Rule, is_off};
 use crate::pair::is_fenced_pair;
 use crate::routine::{FIRST_CALL_BEATS, Routine};
-use crate::tenure::input::Input;
-use crate::tenure::order::Order;
-use crate::tenure::session::SessionEvent;
+use crate::tenure::Tenure;
 use crate::time::{Duration, Instant, next_beat};
 use crate::types::{Role, State};
 
@@ -37,9 +35,6 @@ const SIGN_BEATS: RangeInclusive<u32> = 2..=32;
 
 /// Of hundreds no more than so many are asked in a heartbeat: to wake one costs as much as ten calm heartbeats.
 const SIGNS_PER_BEAT: usize = 8;
-
-/// How late `status` is called is brought up to date after so many heartbeats.
-const LATENESS_BEATS: u32 = 8;
 
 /// A call of `status` that has not ended after its time limit, or after so many heartbeats, is left to the guardian.
 const LATE_BEATS: u32 = 3;
@@ -57,7 +52,7 @@ pub(super) struct Calm {
     has_news: bool,
     /// Nodes whose answers have changed in this heartbeat, and those that are lost.
     changed: usize,
-    lost: usize,
+    pub(super) lost: usize,
     sign_beats: u32,
     /// The last rounds of votes, the newest first: when each began, and how many it has got.
     votes: [(Instant, usize); MAX_ROUNDS],
@@ -65,7 +60,6 @@ pub(super) struct Calm {
     until: Option<Instant>,
     probe: Arc<Probe>,
     check: Option<Check>,
-    lateness: Lateness,
 }
 
 /// A call of `status` that is under way.
@@ -80,14 +74,13 @@ struct Check {
 impl Supervisor {
     /// Nothing is under way that the tenure does not know of.
     fn may_be_calm(&self, now: Instant) -> bool {
-        let is_busy =
-            self.leaving || self.switchover.is_some() || self.wanted_by.is_some() || self.latest.told_at.is_some();
+        let is_busy = self.leaving || self.switchover.is_some() || self.wanted_by.is_some();
         // Of two nodes the holder must be the first to notice that they do not hear each other.
         let must_watch = self.peers.fence.is_busy() || (self.latest.acts_as_primary && is_fenced_pair(&self.settings));
         // A node that has just called, and is not reached, is called back first.
-        let mut missing = self.lease_report().into_iter().flat_map(|lease| &lease.missing);
+        let mut missing = self.members().into_iter().flat_map(|lease| lease.unreached(&self.settings));
         let span = self.settings.heartbeat_interval * FIRST_CALL_BEATS;
-        let is_called_back = missing.any(|(node, _)| self.peers.has_just_come(now, node, span));
+        let is_called_back = missing.any(|(node, _)| self.peers.has_just_come(now, node.as_str(), span));
         !is_busy && !must_watch && !is_called_back && self.lease_is_late_at().is_none_or(|at| now < at)
     }
 
@@ -111,7 +104,7 @@ impl Supervisor {
             role: self.role,
             epoch: routine.lease.as_ref().map(|held| held.ask.epoch),
         });
-        let (sign_beats, (votes, lateness)) = (sign_beats(heartbeat, cx.common.resources), Default::default());
+        let (sign_beats, votes) = (sign_beats(heartbeat, cx.common.resources), Default::default());
         self.latest.calm = Some(Box::new(Calm {
             routine,
             places,
@@ -124,7 +117,6 @@ impl Supervisor {
             until: None,
             probe,
             check: None,
-            lateness,
         }));
         Some(())
     }
@@ -148,38 +140,36 @@ impl Supervisor {
         tenure.wake(cx.now, status_at, said, calm.check.is_some());
         cx.out.extend(calm.check.map(|check| Action::EndCheck(check.number)));
         self.peers.fence.wake(cx.now);
-        self.tell(cx.now, Input::Timer);
     }
 
     /// Another node has news. `is_answer`: in the place of its vote. Says whether the calm has ended for that.
     pub(crate) fn on_news(&mut self, cx: &mut Context<'_>, is_answer: bool) -> bool {
         let Some(calm) = &mut self.latest.calm else { return false };
         calm.changed += usize::from(is_answer);
-        let wakes = !(self.latest.is_one_of_many && calm.puts_off());
-        if wakes {
-            self.wake(cx, None);
-        }
-        wakes
+        self.in_turn(cx, |_| {});
+        self.latest.calm.is_none()
     }
 
-    /// Whether an input waits until the calm ends. A lost node is news for all resources in the same moment, which hear it in turn.
-    pub(super) fn puts_off(&mut self, input: &Input) -> bool {
-        let Some(calm) = self.latest.calm.as_mut().filter(|_| self.latest.is_one_of_many) else { return false };
-        match input {
-            Input::Link(_, SessionEvent::Failed(_)) => calm.lost += 1,
-            Input::Order(Order::ServedBy(None)) if self.settings.fence.is_none() => {}
-            _ => return false,
+    /// Changes the tenure by news of another node. Those come for all resources in the same moment, so many act on them in turn.
+    pub(super) fn in_turn(&mut self, cx: &mut Context<'_>, change: impl FnOnce(&mut Tenure)) {
+        let can_wait = self.latest.is_one_of_many() && self.latest.calm.as_mut().is_some_and(|calm| calm.puts_off());
+        match &mut self.latest.tenure {
+            Some(tenure) if can_wait => change(tenure),
+            _ => self.in_role(cx, change),
         }
-        calm.puts_off()
     }
 
     /// The heartbeat that was planned for `due`. Says whether more has changed than that what is expected may come later.
     pub(crate) fn repeat(&mut self, cx: &mut Context<'_>, id: WorkerId, due: Instant) -> bool {
         let Some(calm) = self.latest.calm.as_deref_mut().filter(|calm| calm.routine.due == due) else { return false };
+        let Some(tenure) = &mut self.latest.tenure else { return false };
         let (now, heartbeat) = (cx.now, self.settings.heartbeat_interval);
         let has_own_vote = |held: &crate::routine::Held| self.peers.vote_again(now, &self.settings, &held.ask);
         let is_over = self.lease_until.is_some_and(|until| now >= until);
-        if is_over || calm.is_stuck(cx, heartbeat) || !calm.routine.lease.as_ref().is_none_or(has_own_vote) {
+        if is_over
+            || calm.is_stuck(cx, heartbeat, &mut tenure.base.lateness)
+            || !calm.routine.lease.as_ref().is_none_or(has_own_vote)
+        {
             self.wake(cx, None);
             return true;
         }
@@ -200,15 +190,13 @@ impl Supervisor {
             calm.check = Some(Check { number, due: now, late: 0 });
             cx.out.push(Action::Check(number, Arc::clone(&calm.probe)));
         }
-        if beat.is_multiple_of(LATENESS_BEATS) {
-            self.report.iter_mut().for_each(|report| report.lateness = calm.lateness.worst(now, heartbeat));
-        }
+
         cx.common.routines.plan(calm.routine.due, id);
-        let Some(tenure) = self.latest.tenure.as_mut().filter(|_| beat.is_multiple_of(calm.sign_beats)) else {
+        if !beat.is_multiple_of(calm.sign_beats) {
             return false;
-        };
+        }
         calm.until.into_iter().for_each(|until| tenure.carried_on(now, until));
-        cx.out.extend(tenure.ward_mut().ask(now).map(|brief| Action::Brief(id, brief)));
+        cx.out.extend(tenure.base.ward.ask(now).map(|brief| Action::Brief(id, brief)));
         true
     }
 
@@ -222,8 +210,6 @@ impl Supervisor {
         if *votes == held.majority && self.lease_until.is_some_and(|old| cx.now < old && old < until) {
             (calm.until, self.lease_until) = (Some(until), Some(until));
             cx.out.push(Action::Deadline(id, until));
-            let lease = self.report.as_mut()?.lease.as_mut()?;
-            (lease.until, lease.runs_until) = (Some(until), Some(until));
         }
         Some(())
     }
@@ -231,18 +217,16 @@ impl Supervisor {
     /// A call of `status` has ended. Says whether something follows from it.
     pub(crate) fn on_checked(&mut self, cx: &mut Context<'_>, checked: Checked) -> bool {
         let Checked { id, exit, took, output } = checked;
-        let Some(calm) = self.latest.calm.as_deref_mut() else {
-            self.tell(cx.now, Input::ScriptFree);
+        let (Some(calm), Some(tenure)) = (&mut self.latest.calm, &mut self.latest.tenure) else {
+            self.attend(cx, |tenure| tenure.base.ward.hold(None));
             return true;
         };
         let Some(check) = calm.check.take_if(|check| check.number == id) else { return false };
-        calm.lateness.note(cx.now - took, Some(check.due));
+        tenure.base.lateness.note(cx.now - took, Some(check.due));
         if calm.routine.status.map(Exit::Code).as_ref() != Some(&exit) {
             let (parts, outcome) = (said_by_parts(&calm.probe.exec, &output), Outcome::Ended(exit.clone()));
             self.event(cx, Event::HookEnded { hook: Hook::Status, outcome, took, output, parts });
-        } else if self.role == Role::Primary
-            || self.lease_report().is_some_and(|lease| lease.not_ready.is_some() == why_not_ready(&output).is_some())
-        {
+        } else if self.role == Role::Primary || tenure.not_ready().is_some() == why_not_ready(&output).is_some() {
             return false;
         }
         self.wake(cx, Some(exit));
@@ -288,10 +272,10 @@ impl Calm {
     }
 
     /// Whether the script takes too long. Asked once in a heartbeat.
-    fn is_stuck(&mut self, cx: &Context<'_>, heartbeat: Duration) -> bool {
+    fn is_stuck(&mut self, cx: &Context<'_>, heartbeat: Duration, lateness: &mut Lateness) -> bool {
         let Some(check) = &mut self.check else { return false };
         if cx.common.routines.checks.holds_up(cx.now, check.number) {
-            self.lateness.note(cx.now, Some(check.due));
+            lateness.note(cx.now, Some(check.due));
             return false;
         }
         check.late += 1;

@@ -37,8 +37,6 @@ pub(crate) struct Common {
     /// Switchovers that do not take place, and why: `explain` adds what to do about it.
     pub(crate) refusals: Vec<(WorkerId, String)>,
     pub(crate) routines: Routines,
-    #[cfg(test)]
-    pub(crate) is_whole: bool,
 }
 
 impl Common {
@@ -62,6 +60,11 @@ pub(crate) struct Context<'a> {
 impl Context<'_> {
     pub(crate) fn event(&mut self, settings: &Resource, event: Event) {
         self.out.push(Action::Event(Some(settings.name.clone()), event));
+    }
+
+    /// Whether a script is told of a complaint. That comes again at the next heartbeat, and a thousand scripts would leave no time for the takeovers.
+    pub(crate) fn may_complain(&mut self) -> bool {
+        !self.common.has_many() || self.common.pace.may_tell(self.now)
     }
 
     pub(crate) fn new_id(&mut self) -> u64 {

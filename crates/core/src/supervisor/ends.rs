@@ -10,7 +10,7 @@ use crate::failures::Failure;
 use crate::hooks::SignalName;
 use crate::lease::FOR_EVER;
 use crate::started::Started;
-use crate::tenure::report::Farewell;
+use crate::tenure::farewell::Farewell;
 use crate::time::Duration;
 use crate::types::{Role, State};
 
@@ -70,17 +70,16 @@ impl Supervisor {
         self.wake(cx, None);
         // A guardian that was told to leave had nothing left to do, however it has ended.
         let exit =
-            self.latest.tenure.take().and_then(|tenure| tenure.farewell().cloned()).map_or(exit, WorkerExit::Farewell);
+            self.latest.tenure().and_then(|tenure| tenure.farewell().cloned()).map_or(exit, WorkerExit::Farewell);
         self.on_primary_gone(cx.now, None);
         self.note_what_is_left(&exit);
         self.mind_hand_over_cut_short(cx, &exit);
         if self.running().is_some() && !matches!(exit, WorkerExit::NotStarted(_)) {
             self.turn.end();
         }
-        let last = self.report.take();
-        let is_forced = last.as_ref().and_then(|report| report.lease.as_ref()).is_some_and(|lease| lease.is_forced);
-        let may_run = last.as_ref().is_some_and(|report| report.state == State::Failed);
-        let failures = last.map_or(Vec::new(), |report| report.failures);
+        let is_forced = self.runs_by_force();
+        let may_run = self.latest.state() == Some(State::Failed);
+        let failures = self.latest.tenure.take().iter().flat_map(|tenure| tenure.failures()).cloned().collect();
         let wanted = self.wanted_by.take().is_some();
         let is_over = self.lease_until.is_some_and(|until| cx.now >= until && !may_run);
         if matches!(exit, WorkerExit::Farewell(_)) && (is_over || (!self.is_paused() && self.runs_for_ever())) {
@@ -202,12 +201,12 @@ impl Supervisor {
     /// A guardian that dies may have left running what it had in hand. One that says farewell has stopped it, or says that it could not: in
     /// a role in which no other guardian would find that, it is tried again.
     fn note_what_is_left(&mut self, exit: &WorkerExit) {
-        let reports = |state| self.report.as_ref().is_some_and(|report| report.state == state);
-        let (is_stopped, stop_failed) = (reports(State::Stopped), reports(State::Failed));
-        let has_found = reports(State::Run) || reports(State::Stopping);
+        let is = |state| self.latest.state() == Some(state);
+        let (is_stopped, stop_failed) = (is(State::Stopped), is(State::Failed));
+        let has_found = is(State::Run) || is(State::Stopping);
         // The script of a resource that has left the file may be gone with it: to try again would have no end.
         let is_gone =
-            self.report.iter().flat_map(|report| &report.failures).any(|failure| failure.outcome.is_unasked());
+            self.latest.tenure.iter().flat_map(|tenure| tenure.failures()).any(|failure| failure.outcome.is_unasked());
         let nobody_follows = if self.leaving { !self.comes_back && !is_gone } else { self.role_runs_nothing() };
         let had_it_in_hand = match self.told {
             Role::Primary => true,

@@ -11,7 +11,6 @@ use crate::fence::{Decision, View};
 use crate::hooks::Exit;
 use crate::lease::Voters;
 use crate::pair::{is_fenced_pair, is_pair, outgrows_pair};
-use crate::tenure::order::Order;
 use crate::time::{Duration, Instant};
 use crate::types::Role;
 
@@ -83,15 +82,16 @@ impl Supervisor {
         if self.is_legacy() {
             return;
         }
-        let is_told = is_fenced_pair(&self.settings) && self.peers.fence.is_told(cx.now, &self.settings);
-        if let Some(lease) = self.report.as_ref().and_then(|report| report.lease.as_ref()).filter(|_| is_told) {
-            self.peers.fence.note_refusal(cx.now, |node| lease.is_refused_by(node));
+        let members = self.latest.members().filter(|_| self.peers.fence.is_told(cx.now, &self.settings));
+        if let Some(lease) = members.filter(|_| is_fenced_pair(&self.settings)) {
+            self.peers.fence.note_refusal(cx.now, |node| lease.is_refused_by(&self.settings, node));
         }
         let wants = self.may_fence(cx.now);
         let rank = if wants { self.rank(cx.now) } else { 0 };
         let is_holder = self.role == Role::Primary && self.lease_until.is_some();
-        let testimony = self.report.as_ref().and_then(|report| report.lease.as_ref()).map(|lease| &lease.others);
-        let testimony = testimony.filter(|_| self.peers.fence.is_told(cx.now, &self.settings));
+        let testimony =
+            members.filter(|_| self.settings.fence.is_some()).map(|members| members.testimony(cx.now, &self.settings));
+        let testimony = testimony.as_ref();
         let settings = &self.settings;
         let holder = if is_holder { Some(self.peers.me()) } else { self.holder_of_two(cx.now) };
         // Both hosts must count the same resources, or each would let the other go first.
@@ -106,7 +106,7 @@ impl Supervisor {
         calls.iter().for_each(|node| cx.common.rivals.note_call(cx.now, node));
         cx.out.extend(calls.into_iter().map(|node| Action::Fence { resource: resource(), node }));
         cx.out.extend(back.into_iter().map(|node| Action::EndFence { resource: resource(), node }));
-        again.into_iter().for_each(|(node, epoch)| self.order(cx, Order::Fenced { node, epoch }));
+        again.into_iter().for_each(|(node, epoch)| self.in_role(cx, |tenure| tenure.on_fenced(node, epoch)));
         off.into_iter().for_each(|(node, epoch)| self.on_off(cx, node, epoch));
     }
 
@@ -115,7 +115,7 @@ impl Supervisor {
         self.event(cx, Event::Fenced { node: node.clone() });
         self.peers.free_fenced(cx, &self.settings, &node, epoch);
         if self.unsure_partner().is_none() {
-            self.order(cx, Order::Fenced { node: node.clone(), epoch });
+            self.in_role(cx, |tenure| tenure.on_fenced(node.clone(), epoch));
         }
         self.on_freed(cx, Freed::Fenced(node), false);
     }

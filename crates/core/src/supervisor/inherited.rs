@@ -9,7 +9,7 @@ use crate::guardian::words::RESTART_TIME;
 use crate::lease::voter::Voter;
 use crate::lease::{Unasked, Voters};
 use crate::pair::is_pair;
-use crate::tenure::order::Order;
+use crate::tenure::Tenure;
 use crate::time::Instant;
 use crate::types::Role;
 
@@ -17,7 +17,7 @@ impl Supervisor {
     /// The daemon is about to make way for the next one.
     pub(crate) fn bridge(&mut self, cx: &mut Context<'_>) {
         if self.holds_lease(cx.now) {
-            self.order(cx, Order::Bridge);
+            self.in_role(cx, Tenure::bridge);
         }
     }
 
@@ -59,9 +59,9 @@ impl Supervisor {
 
     /// The tenure hears of the nodes of the file as soon as the voter of this node may go by them.
     pub(super) fn mind_voters_of_before(&mut self, cx: &mut Context<'_>) {
-        let Some(voter) = self.peers.voter().filter(|_| self.report.is_some()) else { return };
+        let Some(voter) = self.peers.voter().filter(|_| self.tenure().is_some()) else { return };
         if self.next.voters.take_if(|before| voter.unproven().is_none() || voter.voters() != before).is_some() {
-            self.order(cx, Order::Reconfigure(self.settings_for_worker()));
+            self.update_tenure(cx);
         }
     }
 }

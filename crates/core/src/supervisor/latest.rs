@@ -1,13 +1,13 @@
 //! The guardian that was started last, with its tenure: made anew with each, so that nothing of the one before is left over.
 
 use alloc::boxed::Box;
-use alloc::vec::Vec;
 
 use super::calm::Calm;
 use super::watchdog::Watch;
 use crate::started::Started;
-use crate::tenure::{Action, Input, Tenure};
+use crate::tenure::{Members, Tenure};
 use crate::time::Instant;
+use crate::types::State;
 
 #[derive(Debug, Default)]
 pub(super) struct Latest {
@@ -17,8 +17,6 @@ pub(super) struct Latest {
     pub(super) acts_as_primary: bool,
     /// It has a process. Until then it waits for others of this node to begin.
     pub(super) is_started: bool,
-    /// The node has so many resources that it may be late for their sake.
-    pub(super) is_one_of_many: bool,
     /// It is being heard out: it is killed unless a word of it is on its way.
     pub(super) is_doubted: bool,
     /// It is being killed: it takes a while to be gone.
@@ -33,10 +31,6 @@ pub(super) struct Latest {
     /// Watchdog: the silence of primaries, and the complaints of it.
     pub(super) watch: Watch,
     pub(super) tenure: Option<Box<Tenure>>,
-    /// What that is to hear in this turn, what it has wanted at its beginning, and since when.
-    pub(super) inbox: Vec<Input>,
-    pub(super) undone: Vec<Action>,
-    pub(super) told_at: Option<Instant>,
     /// Counts its calm heartbeats, from another number for each resource: those that have begun together are not looked at together.
     pub(super) calm_beat: Option<u32>,
     pub(super) calm: Option<Box<Calm>>,
@@ -45,5 +39,23 @@ pub(super) struct Latest {
 impl Latest {
     pub(super) fn new(now: Instant, runs: Started, acts_as_primary: bool) -> Self {
         Self { began: now, runs, acts_as_primary, ..Self::default() }
+    }
+
+    /// Once it has begun.
+    pub(super) fn tenure(&self) -> Option<&Tenure> {
+        self.tenure.as_deref().filter(|tenure| tenure.has_begun)
+    }
+
+    pub(super) fn state(&self) -> Option<State> {
+        self.tenure().map(Tenure::state)
+    }
+
+    pub(super) fn members(&self) -> Option<&Members> {
+        self.tenure()?.members()
+    }
+
+    /// The node has so many resources that it may be late for their sake.
+    pub(super) fn is_one_of_many(&self) -> bool {
+        self.tenure.as_ref().is_some_and(|tenure| tenure.base.spacing.is_one_of_many())
     }
 }

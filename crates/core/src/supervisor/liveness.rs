@@ -50,7 +50,7 @@ impl Supervisor {
     }
 
     fn silent_since(&self) -> Option<Instant> {
-        Some(self.latest.tenure.as_ref()?.ward().silent_since()?.max(self.latest.excused_until))
+        Some(self.latest.tenure.as_ref()?.base.ward.silent_since()?.max(self.latest.excused_until))
     }
 
     fn worker_silence_limit(&self) -> Duration {
@@ -65,7 +65,7 @@ impl Supervisor {
         let latest = &self.latest;
         // One that has no process yet runs nothing, and another one in its place would wait again.
         let since = self.silent_since().filter(|_| latest.is_started && !latest.is_doubted && !latest.is_killed)?;
-        let has_begun = latest.tenure.as_ref()?.ward().has_begun();
+        let has_begun = latest.tenure.as_ref()?.base.ward.has_begun();
         let long = (self.worker_silence_limit() * LONG_TIMES).max(MIN_LONG);
         if !latest.acts_as_primary || self.is_legacy() {
             return has_begun.then(|| (since + long).max(latest.spared_until));
@@ -75,7 +75,7 @@ impl Supervisor {
         let mut limit =
             if latest.must_promise { self.settings.lease.saturating_sub(heartbeat * 2).max(MIN_REPLACE) } else { long };
         let (mut grace, mut early) = (heartbeat / END_GRACE_PARTS, since + MIN_REPLACE / 2);
-        if latest.is_one_of_many {
+        if latest.is_one_of_many() {
             // It is more likely late than frozen, and another in its place would be later still: all may have lost their leases at once.
             (grace, early) = (grace.max(script.last_budget() / MANY_GRACE_PARTS), FOR_EVER);
         }
@@ -83,7 +83,7 @@ impl Supervisor {
             // It may be ending what its predecessor has left: the next one would have to do the same.
             (limit, early) = (limit.max(orphan::longest_wait(&script) + MIN_REPLACE), FOR_EVER);
         }
-        let may_run = self.report.as_ref().is_none_or(|report| report.state != State::Stopped);
+        let may_run = latest.state() != Some(State::Stopped);
         let end = self.lease_until.filter(|until| may_run && since <= *until + grace && latest.excused_until < *until);
         let end = end.map(|until| (until - heartbeat / EARLY_PARTS).max(early).min(until.max(since) + grace));
         (!is_off(Rule::ReplaceFrozen)).then(|| end.unwrap_or(FOR_EVER).min(since + limit).max(latest.spared_until))

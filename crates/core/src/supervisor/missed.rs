@@ -24,12 +24,12 @@ impl Missed {
 }
 
 impl Supervisor {
-    /// The tenure has told whom it does not reach.
+    /// Notes who is not reached.
     pub(super) fn note_missed(&mut self, now: Instant) {
         // In a pause nodes are stopped on purpose.
         let minds = self.role == Role::Primary && !self.is_paused() && !self.leaving;
-        let missing = self.report.as_ref().filter(|_| minds).and_then(|report| report.lease.as_ref());
-        let missing = missing.map_or(&[][..], |lease| &lease.missing);
+        let members = self.latest.members().filter(|_| minds);
+        let missing: Vec<_> = members.into_iter().flat_map(|members| members.unreached(&self.settings)).collect();
         self.missed.0.retain(|node, _| missing.iter().any(|(missing, _)| missing == node));
         missing.iter().for_each(|(node, _)| _ = self.missed.0.entry(node.clone()).or_insert(Some(now)));
     }
@@ -42,7 +42,7 @@ impl Supervisor {
         if due.is_empty() {
             return;
         }
-        let in_reach = self.lease_report().map_or(0, |lease| lease.in_reach);
+        let in_reach = self.members().map_or(0, |lease| lease.in_reach());
         let is_last = usize::try_from(in_reach).unwrap_or(usize::MAX) <= Voters::of(&self.settings).majority();
         due.into_iter().for_each(|node| self.event(cx, Event::NodeMissed { node, span: LONG, is_last }));
     }

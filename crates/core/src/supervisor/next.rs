@@ -7,7 +7,7 @@ use crate::guardian::words::Is;
 use crate::lease::counts::Counts;
 use crate::lease::{Ask, Budget, Grant, Voters};
 use crate::pair::is_pair;
-use crate::tenure::report::LeaseReport;
+use crate::tenure::Members;
 
 #[derive(Debug, Default)]
 pub(super) struct Next {
@@ -39,10 +39,13 @@ impl Next {
         }
     }
 
-    pub(super) fn on_report(&mut self, settings: &Resource, lease: &LeaseReport) {
-        self.highest = self.highest.max(lease.highest);
-        self.promised = lease.promised.or(self.promised);
-        self.stood_for.clone_from(&lease.stands_for);
-        self.counts.update(&lease.counts, &settings.nodes);
+    /// After a turn of the tenure. `goes_on`: that is not being ended.
+    pub(super) fn note(&mut self, settings: &Resource, members: &Members, goes_on: bool) {
+        let permit = members.permit();
+        self.highest = self.highest.max(members.highest());
+        self.promised = permit.map(|permit| permit.budget).or(self.promised);
+        self.has_held |= goes_on && permit.is_some() && !members.is_forced();
+        self.stood_for = members.stands_for().map(String::from);
+        self.counts.update(&members.counts, &settings.nodes);
     }
 }

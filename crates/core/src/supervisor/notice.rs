@@ -7,7 +7,6 @@ use alloc::string::String;
 use super::{Context, Supervisor};
 use crate::event::{Event, RoleReason, StaysSecondary};
 use crate::pair::is_fenced_pair;
-use crate::tenure::report::LeaseReport;
 use crate::time::{Duration, Instant};
 use crate::timing;
 use crate::types::Role;
@@ -71,15 +70,9 @@ impl Notice {
         *self = Self { since: now, has_heard: true, ..Self::default() };
     }
 
-    /// What other nodes have answered to the tenure. One may say that it is primary and runs the resource: among originals (`--legacy-peers`) it is
-    /// heard in no other way.
-    pub(super) fn on_report(&mut self, lease: &LeaseReport) {
-        let runs = lease
-            .others
-            .primary_answered()
-            .map(|(at, _)| at)
-            .filter(|at| *at > self.since && *at >= self.answers_count_from);
-        runs.into_iter().for_each(|at| self.hear(at));
+    /// When a node has answered last that it is primary and runs the resource: among originals (`--legacy-peers`) it is heard in no other way.
+    pub(super) fn on_answer(&mut self, at: Option<Instant>) {
+        at.filter(|at| *at > self.since && *at >= self.answers_count_from).into_iter().for_each(|at| self.hear(at));
     }
 
     /// The lease is free from now on.
@@ -108,7 +101,7 @@ impl Supervisor {
     /// Takes over when nobody else is primary.
     pub(super) fn mind_silence(&mut self, cx: &mut Context<'_>) {
         self.notice.look_at = None;
-        // Orders are for a tenure that has begun.
+
         if !self.notices() || !self.latest.is_started || self.running().is_none() {
             return;
         }
@@ -134,8 +127,8 @@ impl Supervisor {
 
     /// Whoever looks at this node alone must hear that nobody may run the resource.
     fn tell_helpless(&mut self, cx: &mut Context<'_>) {
-        let Some(lease) = self.lease_report() else { return };
-        let (in_reach, of) = (lease.in_reach, lease.voters);
+        let Some(lease) = self.members() else { return };
+        let (in_reach, of) = (lease.in_reach(), lease.voters());
         // For a heartbeat at least, so that one that was cut off for a moment says nothing. Of two nodes the other one is fenced first.
         let lasts = self.notice.has_heard && self.notice.told.is_some() && !is_fenced_pair(&self.settings);
         if lasts && in_reach <= of / 2 && !core::mem::replace(&mut self.notice.told_helpless, true) {
@@ -174,7 +167,7 @@ impl Supervisor {
     /// counts while it begins with nothing else. When its turn has come it has the time of another turn to be heard as primary. After the loss of a
     /// primary whoever has its turn first takes over.
     fn turn_awaited_until(&mut self, cx: &mut Context<'_>) -> Instant {
-        let is_awaited = self.lease_report().is_some_and(|lease| lease.turn_awaited);
+        let is_awaited = self.members().is_some_and(|lease| lease.turn_awaited());
         let before = self.notice.awaited.or(is_awaited.then_some(Awaited { since: cx.now, came: None }));
         let Some(awaited) =
             before.filter(|_| !self.notice.has_heard && self.stage() == crate::daemon::turns::Stage::Idle)

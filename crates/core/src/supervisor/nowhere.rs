@@ -41,30 +41,30 @@ impl Supervisor {
         if self.is_legacy() || self.leaving || self.is_paused() {
             return true;
         }
-        let state = self.report().map(|report| report.state);
+        let state = self.state();
         match self.role {
             Role::Init => true,
             Role::Primary => state.is_some_and(|state| state != State::Stopped),
             // Of a thousand the last ones begin late, and have heard of nobody until then.
             Role::Watchdog => {
                 state.is_none_or(|state| state == State::Run)
-                    || self.lease_report().is_some_and(|lease| lease.turn_awaited)
+                    || self.members().is_some_and(|lease| lease.turn_awaited())
             }
             Role::Secondary => {
-                let holder = self.lease_report().and_then(|lease| lease.others.holder());
+                let holder = self.members().and_then(|lease| lease.renewed_by());
                 self.primary.is_some() || holder.is_some() || self.peers.runs_on_now(now, &self.settings).is_some()
             }
         }
     }
 
     fn is_long_nowhere(&self, now: Instant, since: Instant) -> bool {
-        let has_majority = self.lease_report().is_some_and(|lease| lease.in_reach > lease.voters / 2);
+        let has_majority = self.members().is_some_and(|lease| lease.in_reach() > lease.voters() / 2);
         now >= since + if has_majority { SHORT } else { LONG }
     }
 
     /// Why nobody runs it; `None`: this node is about to.
     fn why_nowhere(&self, now: Instant) -> Option<String> {
-        let lease = self.lease_report();
+        let lease = self.members();
         match (self.role, standby(now, self)) {
             (Role::Secondary, Some(Standby::Takes(_)) | None) => None,
             // Of a thousand that start together the last ones have theirs later than this.
@@ -73,12 +73,12 @@ impl Supervisor {
             (Role::Primary, _) if self.worker().is_some() && (!self.is_settled() || lease.is_none()) => None,
             (_, Some(standby)) => Some(format!("this node {}", standby.in_words())),
             (Role::Primary, None) => {
-                let waits = lease.and_then(|lease| lease.waits.clone()).or_else(|| self.worker_is(now));
+                let waits = self.tenure().and_then(|tenure| tenure.waits(now)).or_else(|| self.worker_is(now));
                 Some(format!("this node is primary, and {}", waits.unwrap_or_else(|| "does not start it".to_string())))
             }
             (_, None) => {
-                let missing = lease.into_iter().flat_map(|lease| &lease.missing);
-                let missing: Vec<&str> = missing.map(|(node, _)| node.as_str()).collect();
+                let missing = lease.into_iter().flat_map(|lease| lease.unreached(&self.settings));
+                let missing: Vec<String> = missing.map(|(node, _)| node).collect();
                 Some(match missing.is_empty() {
                     true => "none of those in reach takes it over".to_string(),
                     false => format!("not in reach: {}", missing.join(" and ")),

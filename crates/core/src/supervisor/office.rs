@@ -1,5 +1,4 @@
-//! The [`Tenure`] of the present role: what it is told, and where what it wants goes: to the guardian, to the links, or to the rest of this machine. All
-//! of that happens within one turn of the daemon.
+//! The turns of the [`Tenure`]: news reach it at once, and what follows from all of them goes to the guardian, the links and the voter of this node.
 
 use alloc::boxed::Box;
 use alloc::string::ToString as _;
@@ -11,64 +10,49 @@ use crate::config::Address;
 use crate::daemon::action::{Action, LinkCall};
 use crate::daemon::ids::WorkerId;
 use crate::daemon::links::Times;
+use crate::guardian::Charge;
 use crate::guardian::words::Account;
+use crate::lease::FOR_EVER;
 use crate::lease::Voters;
-use crate::tenure::{self, Assignment, Input, Order, SessionId, Tenure};
+use crate::tenure::{self, Assignment, SessionId, Tenure};
+use crate::tenure::{OriginalAction, SessionEvent};
 use crate::time::Instant;
+use crate::types::{Role, State};
 use crate::wire::peer::{Hello, PROTOCOLS};
 use crate::wire::{VERSION, tag};
 
 impl Supervisor {
     /// Takes up a role, with a new guardian or with the one that waits.
     pub(super) fn begin_tenure(&mut self, cx: &mut Context<'_>, id: WorkerId, assignment: Assignment) {
-        #[cfg(test)]
-        if !cx.common.is_whole {
-            return cx.out.push(Action::Assigned { id, assignment: Box::new(assignment) });
-        }
-        let (mut charge, is_adopted) = (Box::new(assignment.charge()), assignment.adopted.is_some());
-        let (tenure, mut actions) = Tenure::new(cx.now, assignment);
-        self.latest.tenure = Some(tenure);
-        if is_adopted {
-            cx.out.push(Action::AdoptWorker(id, self.settings.name.clone()));
-        } else {
-            actions.retain(|action| {
-                let tenure::Action::Brief(first) = action else { return true };
-                charge.first.clone_from(first);
-                false
-            });
-            cx.out.push(Action::StartWorker { id, charge });
-        }
-        // Whoever has begun it is not done yet.
-        (self.latest.undone, self.latest.told_at) = (actions, Some(cx.now));
-    }
-
-    /// Tells the tenure something, unless it is being ended.
-    pub(super) fn order(&mut self, cx: &mut Context<'_>, order: Order) {
-        if self.running().is_some() {
-            self.order_anyway(cx, order);
-        }
-    }
-
-    pub(super) fn order_anyway(&mut self, cx: &mut Context<'_>, order: Order) {
-        #[cfg(test)]
-        if !cx.common.is_whole {
-            return cx.out.extend(self.worker().map(|id| Action::Order { id, order }));
-        }
-        // A complaint comes again at the next heartbeat. A script for each of a thousand resources would leave no time for the takeovers.
-        let is_complaint = matches!(order, Order::Complaint | Order::Complain { released: false });
-        if !is_complaint || !cx.common.has_many() || cx.common.pace.may_tell(cx.now) {
-            self.tell(cx.now, Input::Order(order));
-        }
-    }
-
-    /// The tenure hears it in this turn, when nothing else is being decided.
-    pub(crate) fn tell(&mut self, now: Instant, input: Input) {
-        if self.latest.tenure.as_mut().is_some_and(|tenure| self.latest.calm.is_none() || !tenure.shrugs_off(&input)) {
-            if !self.puts_off(&input) {
-                self.latest.told_at = Some(now);
+        let charge = assignment.adopted.is_none().then(|| assignment.charge());
+        let tenure = self.latest.tenure.insert(Tenure::new(cx.now, assignment));
+        cx.out.push(match charge {
+            Some(charge) => {
+                Action::StartWorker { id, charge: Box::new(Charge { first: tenure.first_brief(), ..charge }) }
             }
-            self.latest.inbox.push(input);
+            None => Action::AdoptWorker(id, self.settings.name.clone()),
+        });
+    }
+
+    /// Changes the tenure, which ends its calm.
+    pub(crate) fn attend(&mut self, cx: &mut Context<'_>, change: impl FnOnce(&mut Tenure)) {
+        self.wake(cx, None);
+        if let Some(tenure) = self.latest.tenure.as_mut().and_then(|tenure| tenure.attend(cx.now)) {
+            change(tenure);
         }
+    }
+
+    /// The same, unless it is being ended.
+    pub(super) fn in_role(&mut self, cx: &mut Context<'_>, change: impl FnOnce(&mut Tenure)) {
+        if self.running().is_some() {
+            self.attend(cx, change);
+        }
+    }
+
+    /// The settings have changed, and the script has not.
+    pub(super) fn update_tenure(&mut self, cx: &mut Context<'_>) {
+        let settings = self.settings_for_worker();
+        self.in_role(cx, |tenure| tenure.reconfigure(settings));
     }
 
     /// A guardian that was adopted goes by the file of today. One whose resource has left the file keeps what it has.
@@ -76,7 +60,7 @@ impl Supervisor {
         self.latest
             .tenure
             .iter_mut()
-            .filter(|tenure| tenure.ward().has_begun())
+            .filter(|tenure| tenure.base.ward.has_begun())
             .for_each(|tenure| tenure.tell_settings());
     }
 
@@ -84,49 +68,97 @@ impl Supervisor {
     pub(crate) fn on_account(&mut self, cx: &mut Context<'_>, account: Account) {
         self.on_word(cx);
         if self.latest.tenure.as_mut().is_some_and(|tenure| !tenure.takes_receipt(cx.now, &account)) {
-            self.tell(cx.now, Input::Account(account));
+            self.attend(cx, |tenure| tenure.on_account(account));
         }
+    }
+
+    /// News of a session that this node has opened.
+    pub(crate) fn on_session(&mut self, cx: &mut Context<'_>, session: SessionId, event: SessionEvent) {
+        if let (Some(calm), Some(tenure)) = (&mut self.latest.calm, &mut self.latest.tenure) {
+            if tenure.shrugs_off(session, &event) {
+                return;
+            }
+            if matches!(event, SessionEvent::Failed(_)) {
+                calm.lost += 1;
+                return self.in_turn(cx, |tenure| tenure.on_session(session, event));
+            }
+        }
+        let pause = if let SessionEvent::Heard(heard) = &event { heard.pause.clone() } else { None };
+        self.attend(cx, |tenure| tenure.on_session(session, event));
+        pause.into_iter().for_each(|pause| self.on_pause_heard(cx, pause));
     }
 
     pub(super) fn tenure_deadline(&self) -> Option<Instant> {
-        let tenure = self.latest.tenure.as_ref()?;
-        self.latest
-            .told_at
-            .or_else(|| if self.latest.calm.is_some() { self.calm_ends() } else { tenure.next_deadline() })
+        if self.latest.calm.is_some() { self.calm_ends() } else { self.latest.tenure.as_ref()?.next_deadline() }
     }
 
-    /// Lets the tenure act on what it was told, or on the time.
-    pub(super) fn mind_tenure(&mut self, cx: &mut Context<'_>) {
-        let Some(id) = self.worker().filter(|_| self.tenure_deadline().is_some_and(|at| cx.now >= at)) else { return };
+    /// Lets the tenure act on its news, or on the time.
+    pub(super) fn mind_tenure(&mut self, cx: &mut Context<'_>) -> Option<()> {
+        let id = self.worker().filter(|_| self.tenure_deadline().is_some_and(|at| cx.now >= at))?;
         self.wake(cx, None);
-        let (inbox, undone) = (core::mem::take(&mut self.latest.inbox), core::mem::take(&mut self.latest.undone));
-        self.latest.told_at = None;
-        self.carry_out(cx, id, undone);
-        for input in inbox.is_empty().then_some(Input::Timer).into_iter().chain(inbox) {
-            let actions = self.latest.tenure.as_mut().map(|tenure| tenure.handle(cx.now, input));
-            self.carry_out(cx, id, actions.unwrap_or_default());
-        }
+        let actions = self.latest.tenure.as_mut()?.attend(cx.now)?.finish_turn();
+        self.note_lease(cx);
+        actions.into_iter().for_each(|action| self.carry_out(cx, id, action));
+        let state = self.latest.state()?;
+        let holds = self.role == Role::Primary && self.held_until().is_some_and(|until| cx.now < until);
+        self.ends.must_stop = state == State::Failed || (self.ends.must_stop && state != State::Stopped && !holds);
+        self.ends.not_started = None;
+        self.mind_victory(cx);
+        self.note_missed(cx.now);
+        self.record_pause(cx);
+        self.give_back_kept(cx);
+        self.finish_exchange(cx);
+        Some(())
     }
 
-    fn carry_out(&mut self, cx: &mut Context<'_>, id: WorkerId, actions: Vec<tenure::Action>) {
-        for action in actions {
-            match action {
-                tenure::Action::Brief(brief) => cx.out.push(Action::Brief(id, brief)),
-                tenure::Action::Deadline(until) => cx.out.push(Action::Deadline(id, until)),
-                tenure::Action::Connect(session, address) => self.call(cx, id, session, address),
-                tenure::Action::Say(session, said) => cx.common.links.say((id, session), &said),
-                tenure::Action::Disconnect(session) => cx.common.links.close((id, session)),
-                tenure::Action::Original(action) => cx.out.push(Action::Original(id, action)),
-                tenure::Action::Tell(finding) => self.on_finding(cx, id, finding),
-                tenure::Action::Event(event) => self.event(cx, event),
+    /// What has to outlive the tenure, of the lease and of the other nodes.
+    fn note_lease(&mut self, cx: &mut Context<'_>) {
+        // One that is being ended renews it until the resource is stopped.
+        if let Some(members) =
+            self.latest.members().filter(|_| self.role == Role::Primary || self.latest.acts_as_primary)
+        {
+            // What is forced has no end at which its guardian would have to speak.
+            let before = self.lease_until.filter(|until| *until != FOR_EVER);
+            self.lease_until = members.lease_ends().or(before).filter(|_| !members.is_forced());
+        }
+        if self.latest.state() == Some(State::Stopped) && !self.latest.acts_as_primary {
+            // A guardian that dies gives nothing back. The next primary here would take that lease for its own, and give up because it is over.
+            self.lease_until = None;
+        }
+        let Some(members) = self.latest.members() else { return };
+        self.next.note(&self.settings, members, self.running().is_some());
+        self.peers.mind_voters(cx, &self.settings, members);
+        self.peers.fence.note_answers(cx.now, &self.settings, members.witnesses());
+        let (answered, is_awaited) = (members.primary_answered().map(|(at, _)| at), members.turn_awaited());
+        self.notice.on_answer(answered);
+        self.watch_answers(cx.now, answered, is_awaited);
+    }
+
+    fn carry_out(&mut self, cx: &mut Context<'_>, id: WorkerId, action: tenure::Action) {
+        match action {
+            tenure::Action::Brief(brief) => cx.out.push(Action::Brief(id, brief)),
+            tenure::Action::Deadline(until) => cx.out.push(Action::Deadline(id, until)),
+            tenure::Action::Connect(session, address) => self.call(cx, id, session, address),
+            tenure::Action::Say(session, said) => cx.common.links.say((id, session), &said),
+            tenure::Action::Disconnect(session) => cx.common.links.close((id, session)),
+            tenure::Action::Ask(ask) => self.on_asked(cx, id, &ask),
+            tenure::Action::Release(release) => self.on_release_here(cx, &release),
+            tenure::Action::Original(action) => {
+                if let OriginalAction::Disconnect(link) = action {
+                    self.on_primary_gone(cx.now, Some(link));
+                }
+                cx.out.push(Action::Original(id, action));
             }
+            tenure::Action::NoHandOver(why) => cx.common.refusals.push((id, why)),
+            tenure::Action::Count(took) => cx.out.push(Action::Statuses(self.settings.name.clone(), Vec::from([took]))),
+            tenure::Action::Event(event) => self.event(cx, event),
         }
     }
 
     /// Opens a session with another node.
     fn call(&self, cx: &mut Context<'_>, id: WorkerId, session: SessionId, address: Address) {
         let Some(tenure) = &self.latest.tenure else { return };
-        let settings = tenure.resource();
+        let settings = &tenure.base.resource;
         let hello = Hello {
             protocols: PROTOCOLS,
             version: VERSION.to_string(),
@@ -149,7 +181,7 @@ impl Supervisor {
         let (settings, heartbeat) = (&self.settings, self.settings.heartbeat_interval);
         // A node with many resources may be slow, and to call it lost would make it slower.
         let patience =
-            if self.latest.is_one_of_many { silence_limit(settings) } else { settings.timeout.max(heartbeat * 2) };
+            if self.latest.is_one_of_many() { silence_limit(settings) } else { settings.timeout.max(heartbeat * 2) };
         Times { heartbeat, patience }
     }
 }

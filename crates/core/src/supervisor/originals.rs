@@ -5,7 +5,7 @@ use alloc::string::ToString;
 use super::{Context, Supervisor};
 use crate::event::RoleReason;
 use crate::originals::primaries::{Call, Originals};
-use crate::tenure::order::Order;
+use crate::tenure::Tenure;
 use crate::tenure::session::SessionId;
 use crate::time::Instant;
 use crate::types::Role;
@@ -70,7 +70,7 @@ impl Supervisor {
     /// Somebody on the network asks for the state.
     pub(crate) fn on_polled(&mut self, cx: &mut Context<'_>) {
         if self.role == Role::Primary && self.is_legacy() {
-            self.order(cx, Order::Polled);
+            self.in_role(cx, Tenure::on_polled);
         }
     }
 }

@@ -11,7 +11,7 @@ use crate::lease::record::{NotFound, Record};
 use crate::lease::voter::Voter;
 use crate::lease::{Ask, Refusal as NoVote, Release, Verdict, Voters};
 use crate::supervisor::peers::{Asker, Here, News, Peers};
-use crate::tenure::order::Order;
+use crate::tenure::Tenure;
 use crate::time::Instant;
 use crate::types::{Role, State};
 use crate::wire::peer::{Hello, Said};
@@ -25,14 +25,9 @@ impl Supervisor {
         self.peers.may_call(&self.settings, node)
     }
 
-    /// Whether it runs here by the word of an operator, without the votes for that.
-    pub(super) fn runs_by_force(&self) -> bool {
-        self.role == Role::Primary && self.lease_report().is_some_and(|lease| lease.is_forced)
-    }
-
     /// What this node says of itself.
     pub(super) fn here(&self) -> Here {
-        let known = self.report().map(|report| report.state);
+        let known = self.state();
         // A primary that waits for this node must not start before it is known what runs here.
         let unknown = if self.role == Role::Secondary { State::Stopping } else { State::Unknown };
         Here {
@@ -60,12 +55,12 @@ impl Supervisor {
 
     /// Why the nodes of this resource cannot change now; `None`: they can.
     pub(crate) fn why_not_change_nodes(&self, new: &Voters) -> Option<String> {
-        self.peers.why_not_change(new, self.lease_report())
+        self.peers.why_not_change(new, self.members())
     }
 
     /// The epoch of the lease: of the one that is held here, or the highest that this node has voted for.
     pub fn epoch(&self) -> Option<u64> {
-        let held = self.lease_report().and_then(|lease| lease.epoch);
+        let held = self.members().and_then(|lease| lease.epoch());
         let known = self.peers.voter().map(Voter::highest).filter(|epoch| *epoch > 0);
         held.or(known).filter(|_| !self.is_legacy())
     }
@@ -99,7 +94,7 @@ impl Supervisor {
         let may_run = found.as_ref().map_or(!self.peers.has_looked(), |record| record.as_ref().is_some_and(may_run));
         if is_unknown && may_run {
             self.ends.must_stop = true;
-            self.order(cx, Order::MustStop);
+            self.in_role(cx, Tenure::must_stop);
         }
         self.peers.on_record_found(cx, &self.settings, found);
     }
@@ -162,7 +157,7 @@ impl Supervisor {
         let here = self.here();
         let news = self.peers.on_said(cx, conn, &self.settings, said, here);
         // It may have got the file of this node.
-        if let Some(lease) = self.report.as_ref().and_then(|report| report.lease.as_ref()) {
+        if let Some(lease) = self.latest.members() {
             self.peers.mind_voters(cx, &self.settings, lease);
         }
         match news {
@@ -190,7 +185,7 @@ impl Supervisor {
                     self.on_lease_free(cx, reserve);
                 }
             }
-            News::Left { node, epoch } => self.order(cx, Order::Fenced { node, epoch }),
+            News::Left { node, epoch } => self.in_role(cx, |tenure| tenure.on_fenced(node, epoch)),
             News::Wanted { node } => self.on_wanted(cx, conn, node),
             News::Outranked { node, priority } => self.yield_to(cx, node, priority),
             News::Nothing => {}
@@ -223,7 +218,8 @@ impl Supervisor {
     fn serve(&mut self, cx: &mut Context<'_>, conn: ConnId) {
         self.primary = Some(conn);
         self.complaints.clear();
-        self.order(cx, Order::ServedBy(self.peers.address(conn).map(ToString::to_string)));
+        let primary = self.peers.address(conn).map(ToString::to_string);
+        self.in_role(cx, |tenure| tenure.served_by(primary));
     }
 
     /// The tenure asks for the vote of this node.
@@ -237,7 +233,7 @@ impl Supervisor {
     fn pass_verdicts(&mut self, cx: &mut Context<'_>) {
         for (id, verdict) in core::mem::take(&mut self.peers.own_verdicts) {
             if self.worker() == Some(id) {
-                self.order_anyway(cx, Order::Verdict(verdict));
+                self.attend(cx, |tenure| tenure.on_own_verdict(&verdict));
             }
         }
     }
@@ -278,7 +274,10 @@ impl Supervisor {
         }
         self.primary = None;
         self.forget_early_complaints(cx.now);
-        self.order(cx, Order::ServedBy(None));
+        if self.settings.fence.is_some() {
+            self.wake(cx, None);
+        }
+        self.in_turn(cx, |tenure| tenure.served_by(None));
         let told = self.told_of_release.take();
         if told.is_some_and(|at| cx.now.since(at) < self.settings.heartbeat_interval) {
             self.on_freed(cx, Freed::Released, false);

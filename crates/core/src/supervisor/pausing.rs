@@ -11,7 +11,6 @@ use crate::lease::voter::Bound;
 use crate::lease::{FOR_EVER, Release};
 use crate::pair::is_fenced_pair;
 use crate::pause::{Flag, Pause, PauseRecord, Paused, TOO_LONG};
-use crate::tenure::order::Order;
 use crate::time::Instant;
 use crate::timing::terms;
 use crate::types::{Role, State};
@@ -41,7 +40,7 @@ impl Supervisor {
         };
         let holder = self.peers.bound(now).filter(|bound| self.is_paused() || is_unfenced(bound))?.holder;
         // A daemon that has started there with the new file has stopped it, and gives no votes back.
-        let has_stopped = self.lease_report().is_some_and(|lease| lease.is_refused_by(holder));
+        let has_stopped = self.members().is_some_and(|lease| lease.is_refused_by(&self.settings, holder));
         (holder != self.peers.me() && !has_stopped).then_some(holder)
     }
 
@@ -57,8 +56,7 @@ impl Supervisor {
 
     /// A primary, this node or another one, and how many votes are kept for it.
     pub(crate) fn kept_for(&self) -> Option<(&str, u32)> {
-        let here =
-            self.lease_report().filter(|_| self.role == Role::Primary).map(|lease| (self.peers.me(), lease.kept));
+        let here = self.members().filter(|_| self.role == Role::Primary).map(|lease| (self.peers.me(), lease.kept()));
         here.or_else(|| self.peers.kept_for())
     }
 
@@ -103,7 +101,7 @@ impl Supervisor {
             self.complaints.clear();
         }
         self.record_pause(cx);
-        self.order_anyway(cx, Order::Pause(pause));
+        self.attend(cx, |tenure| tenure.on_pause(pause));
         self.exchange_unless_paused(cx);
     }
 
@@ -189,10 +187,7 @@ impl Supervisor {
     /// A secondary whose resource does not run has no use for the vote that this node keeps for itself since it was primary, nor for one that
     /// a later lease has outdated. If it wants the lease, it needs that vote anew.
     pub(super) fn give_back_kept(&mut self, cx: &mut Context<'_>) {
-        let is_idle = self.report.as_ref().is_some_and(|report| {
-            let uses = report.lease.as_ref().is_none_or(|lease| lease.epoch.is_some() || lease.is_asking);
-            report.state == State::Stopped && !uses
-        });
+        let is_idle = self.state() == Some(State::Stopped) && self.members().is_some_and(|members| members.is_idle());
         let is_settled = self.role == Role::Secondary && self.running().is_some();
         if self.is_paused() || !is_idle || !is_settled {
             return;
@@ -231,10 +226,10 @@ impl Supervisor {
         if let Some(why) = &self.notes.failed {
             return Some(Err(alloc::format!("{name}: cannot be recorded on {me}: {why}")));
         }
-        let report = self.lease_report().filter(|lease| lease.pause == self.peers.pause().pause().version);
+
         let knows = |node: &&String| {
-            let by_worker = report.is_some_and(|lease| lease.know.contains(node));
-            *node == me || by_worker || self.peers.know_of_pause().any(|known| known == *node)
+            let has_answered = self.members().is_some_and(|members| members.knows_of(node, self.peers.pause().pause()));
+            *node == me || has_answered || self.peers.know_of_pause().any(|known| known == *node)
         };
         let (know, missing): (Vec<&String>, Vec<&String>) = self.settings.nodes.iter().partition(knows);
         let list = |nodes: &[&String]| nodes.iter().map(|node| node.as_str()).collect::<Vec<_>>().join(" ");

@@ -14,7 +14,6 @@ use crate::hooks::{KILL_GRACE, TERM_GRACE};
 use crate::lease::Unasked;
 use crate::started::Started;
 use crate::tenure::assignment::{Assignment, LeasePart};
-use crate::tenure::order::Order;
 use crate::time::{Duration, Instant, Told};
 use crate::types::Role;
 
@@ -35,7 +34,7 @@ impl Supervisor {
                 let why = self.ends.not_started.as_ref().map_or(String::new(), |why| alloc::format!(" ({why})"));
                 Some(alloc::format!("the worker is started in {}{why}", Told(until.since(now))))
             }
-            Process::Running(_) if self.role != Role::Init && self.report.is_none() => {
+            Process::Running(_) if self.role != Role::Init && self.tenure().is_none() => {
                 Some("the worker has just been started and has not reported".to_string())
             }
             Process::Running(_) => {
@@ -132,7 +131,7 @@ impl Supervisor {
         let (resource, in_haste) = (self.settings_for_worker(), lease.is_some());
         let node = self.peers.me().to_string();
         let is_one_of_many = cx.common.has_many();
-        self.latest.is_one_of_many = is_one_of_many;
+
         let assignment = Assignment {
             node,
             resource,
@@ -183,10 +182,8 @@ impl Supervisor {
     /// Ends a guardian that another one follows. `successor`: the node that alone may have the lease next.
     pub(super) fn end_worker(&mut self, cx: &mut Context<'_>, reason: &str, successor: Option<String>) {
         if let Process::Running(id) = self.worker {
-            // The next guardian waits for that.
-            let hurry = successor.as_deref() == Some(self.peers.me());
             self.worker = Process::Ending { id, kill_at: Some(self.ends_by(cx.now)) };
-            self.order_anyway(cx, Order::End { reason: reason.to_string(), hurry, successor });
+            self.attend(cx, |tenure| tenure.make_way(reason.to_string(), successor));
         }
     }
 
@@ -197,7 +194,7 @@ impl Supervisor {
             _ => Some(self.ends_by(cx.now)),
         };
         self.worker = Process::Ending { id, kill_at };
-        self.order_anyway(cx, Order::Leave { reason: reason.to_string(), goes_on });
+        self.attend(cx, |tenure| tenure.leave(reason.to_string(), goes_on));
     }
 }
 

@@ -15,7 +15,8 @@ use crate::pair::{is_pair, outgrows_pair};
 use crate::pause::{Flag, PauseRecord, TOO_LONG};
 use crate::started::Started;
 use crate::succession::Earlier;
-use crate::tenure::order::Order;
+use crate::tenure::Tenure;
+
 use crate::timing::terms;
 use crate::types::{Role, State};
 
@@ -162,7 +163,7 @@ impl Supervisor {
                 let voters = self.voters_in_force().map_or(0, Voters::len);
                 if comes_back && !self.is_legacy() && is_pair(self.settings.nodes.len()) && is_pair(voters) {
                     let highest = self.next.highest.max(self.peers.voter().map_or(0, Voter::highest));
-                    self.order_anyway(cx, Order::LastWord { highest });
+                    self.attend(cx, |tenure| tenure.have_last_word(highest));
                 }
                 self.end_last_worker(cx, id, reason, goes_on);
             }
@@ -190,9 +191,9 @@ impl Supervisor {
             self.give_role(cx, role, RoleReason::Start);
             return;
         }
-        if self.latest.is_one_of_many != cx.common.has_many() {
-            self.latest.is_one_of_many = cx.common.has_many();
-            self.order(cx, Order::OneOfMany(cx.common.has_many()));
+        let has_many = cx.common.has_many();
+        if self.latest.is_one_of_many() != has_many {
+            self.in_role(cx, |tenure| tenure.set_one_of_many(has_many));
         }
         if settings == self.settings && !self.could_not_exchange() {
             return;
@@ -223,7 +224,7 @@ impl Supervisor {
         if restart && !self.is_paused() {
             self.exchange_program(cx);
         } else {
-            self.order(cx, Order::Reconfigure(self.settings_for_worker()));
+            self.update_tenure(cx);
         }
     }
 
@@ -263,7 +264,7 @@ impl Supervisor {
 
     /// A guardian has ended in order. What it could not stop stays in the care of the script that has started it: the new one would not find it.
     pub(super) fn mind_exchange(&mut self) {
-        let state = self.report.as_ref().map(|report| report.state);
+        let state = self.latest.state();
         let is_old = self.latest.runs.exec != self.settings.exec;
         if state == Some(State::Failed) && is_old && matches!(self.role, Role::Primary | Role::Secondary) {
             self.runs_as_before = Some(self.latest.runs.clone());
@@ -274,7 +275,7 @@ impl Supervisor {
 
     /// What could not be stopped for a new script has stopped by now.
     pub(super) fn finish_exchange(&mut self, cx: &mut Context<'_>) {
-        let is_stopped = self.report.as_ref().is_some_and(|report| report.state == State::Stopped);
+        let is_stopped = self.state() == Some(State::Stopped);
         if self.could_not_exchange() && self.role == Role::Secondary && is_stopped {
             self.exchange_program(cx);
         }
@@ -304,7 +305,7 @@ impl Supervisor {
         }
         self.event(cx, Event::Forced);
         if self.role == Role::Primary {
-            return self.order(cx, Order::Force);
+            return self.in_role(cx, Tenure::force);
         }
         self.next.force = true;
         self.set_role(cx, Role::Primary, reason);

@@ -9,7 +9,6 @@ use alloc::string::{String, ToString};
 use super::{Context, Supervisor};
 use crate::config::{Resource, Theirs};
 use crate::daemon::ids::ConnId;
-use crate::tenure::order::Order;
 
 /// The other nodes that have not shown the secret of this one; what they have shown instead.
 #[derive(Debug, Default)]
@@ -77,7 +76,7 @@ impl Supervisor {
         let former = self.settings.key.as_mut().and_then(|key| key.former.take_if(|_| self.secrets.0.is_empty()));
         // Its tenure calls the others again, and they learn that this node has the new one.
         if former.is_some() {
-            self.order(cx, Order::Reconfigure(self.settings_for_worker()));
+            self.update_tenure(cx);
         }
     }
 

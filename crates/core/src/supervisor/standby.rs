@@ -12,7 +12,7 @@ use crate::event::{GiveUp, RoleReason};
 use crate::fitness::{BROKEN_SCRIPT, NOT_READY, Unfit};
 use crate::lease::Refusal;
 use crate::pair::{is_fenced_pair, keeps_votes};
-use crate::tenure::report::LeaseReport;
+use crate::tenure::Members;
 use crate::time::{Duration, Instant};
 use crate::timing;
 use crate::types::{Role, State};
@@ -69,7 +69,7 @@ impl Standby {
 
 /// What the other nodes are told of this one.
 pub(crate) fn unfit(now: Instant, supervisor: &Supervisor) -> Unfit {
-    let script = supervisor.report().into_iter().flat_map(|report| &report.failures);
+    let script = supervisor.latest_failures();
     let not_stopped = supervisor.may_still_run().then_some(NOT_STOPPED);
     let troubles: Vec<&str> = not_stopped.into_iter().chain(supervisor.troubles_of_parts(now)).collect();
     let standby = standby(now, supervisor);
@@ -97,21 +97,21 @@ pub(crate) fn standby(now: Instant, supervisor: &Supervisor) -> Option<Standby> 
     if supervisor.is_paused() {
         return Some(Standby::Paused);
     }
-    let Some(lease) = supervisor.lease_report() else {
+    let Some(lease) = supervisor.members() else {
         return Some(Standby::Cannot("its worker has not reported yet".to_string()));
     };
     if supervisor.stuck_for(now).is_some() {
         return Some(Standby::Cannot("its worker says nothing".to_string()));
     }
     // Not those for which the guardian before has given up: the script may be back.
-    let mut latest = supervisor.report().into_iter().flat_map(|report| &report.failures);
+    let mut latest = supervisor.latest_failures();
     if let Some(failure) = latest.find(|failure| failure.outcome.shows_broken_script(failure.hook)) {
         return Some(Standby::Cannot(format!("{BROKEN_SCRIPT}: {failure}")));
     }
     if let Some(why) = supervisor.why_faulty() {
         return Some(Standby::Cannot(why.to_string()));
     }
-    if let Some(why) = &lease.not_ready {
+    if let Some(why) = supervisor.tenure().and_then(|tenure| tenure.not_ready()) {
         return Some(Standby::NotReady(why.clone()));
     }
     if let Some(left) = supervisor.holds_off(now) {
@@ -174,7 +174,7 @@ fn why_holds_off(now: Instant, supervisor: &Supervisor) -> String {
 }
 
 /// Why the votes that are left without the primary make no majority.
-fn too_few_votes(now: Instant, supervisor: &Supervisor, lease: &LeaseReport) -> Option<String> {
+fn too_few_votes(now: Instant, supervisor: &Supervisor, lease: &Members) -> Option<String> {
     let peers = supervisor.peers();
     let holder = peers.bound(now).map(|bound| bound.holder).filter(|holder| *holder != peers.me());
     let primary = peers.runs_on_now(now, supervisor.settings()).or(holder);
@@ -183,7 +183,7 @@ fn too_few_votes(now: Instant, supervisor: &Supervisor, lease: &LeaseReport) -> 
 
 /// Why nobody could win the lease if this node gave it back.
 pub(super) fn why_keep_lease(now: Instant, supervisor: &Supervisor) -> Option<String> {
-    let lease = supervisor.lease_report()?;
+    let lease = supervisor.members()?;
     why_no_majority(now, supervisor, lease, None).map(|why| format!("no other node would get the lease: {why}"))
 }
 
@@ -193,12 +193,7 @@ fn kept_as_required(settings: &Resource, holder: &str) -> Option<String> {
 }
 
 /// Why the votes of all but `primary` make no majority.
-fn why_no_majority(
-    now: Instant,
-    supervisor: &Supervisor,
-    lease: &LeaseReport,
-    primary: Option<&str>,
-) -> Option<String> {
+fn why_no_majority(now: Instant, supervisor: &Supervisor, lease: &Members, primary: Option<&str>) -> Option<String> {
     let (peers, settings) = (supervisor.peers(), supervisor.settings());
     // Not by way of the voters, which cost a digest: this is asked at every beat of another node.
     let (of, needed) = (settings.nodes.len(), settings.nodes.len() / 2 + 1);
@@ -208,8 +203,7 @@ fn why_no_majority(
     let kept = holder.and_then(|holder| kept_as_required(settings, holder));
     let is_lost = |why: &&String| kept.as_ref() != Some(why);
     let mut lost: Vec<String> = lease
-        .unfit
-        .iter()
+        .unfit()
         .filter(|(node, _)| counts(node))
         .filter_map(|(node, unfit)| Some(format!("{node}: {}", unfit.vote.as_ref().filter(is_lost)?)))
         .collect();
@@ -220,26 +214,22 @@ fn why_no_majority(
         return Some(format!("{why}. If it is off for certain: hastmonctl role --force primary {}", settings.name));
     }
     let in_reach = usize::try_from(lease.in_reach_anew()).unwrap_or(usize::MAX);
-    let gone = primary.filter(|primary| lease.in_force.iter().any(|(node, _)| node == primary));
-    let is_counted = gone.is_some_and(|gone| lease.missing.iter().all(|(node, _)| node != gone));
+    let gone = primary.filter(|primary| lease.is_connected(primary));
+    let is_counted = gone.is_some_and(|gone| lease.unreached(settings).all(|(node, _)| node != gone));
     let left = in_reach.saturating_sub(usize::from(is_counted)).saturating_sub(lost.len());
     if left >= needed {
         return None;
     }
-    lost.extend(missed(lease, counts));
+    // Why is told of nodes that hear this one by settings of before alone: a file differs, and nothing shows that elsewhere.
+    lost.extend(lease.unreached(settings).filter(|(node, _)| counts(node)).map(|(node, why)| {
+        match lease.is_connected(&node) {
+            true => format!("{node}: {why}"),
+            false => format!("{node} is not in reach"),
+        }
+    }));
     let without = gone.map_or(String::new(), |primary| format!(" without {primary}"));
     let lost = if lost.is_empty() { String::new() } else { format!(" ({})", lost.join("; ")) };
     Some(format!("{left} of {of} votes in reach{without}, needs {needed}{lost}"))
-}
-
-/// Whom this node does not reach, for those who do. Why is told of nodes that hear it by settings of before alone: a file differs, and nothing shows
-/// that elsewhere.
-fn missed(lease: &LeaseReport, counts: impl Fn(&str) -> bool) -> impl Iterator<Item = String> {
-    let missing = lease.missing.iter().filter(move |(node, _)| counts(node));
-    missing.map(|(node, why)| match lease.in_force.iter().any(|(known, _)| known == node) {
-        true => format!("{node}: {why}"),
-        false => format!("{node} is not in reach"),
-    })
 }
 
 #[cfg(test)]

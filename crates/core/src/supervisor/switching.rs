@@ -6,8 +6,7 @@ use super::{Context, Process, Supervisor, WorkerExit, standby};
 use crate::daemon::action::Action;
 use crate::daemon::ids::ConnId;
 use crate::supervisor::switchover::Switchover;
-use crate::tenure::order::Order;
-use crate::tenure::report::Farewell;
+use crate::tenure::farewell::Farewell;
 use crate::time::Instant;
 use crate::types::{Role, State};
 use crate::wire::reply::SwitchoverReply;
@@ -19,7 +18,7 @@ impl Supervisor {
         match self.begin_switchover(cx.now, conn, is_here) {
             Ok(switchover) => {
                 self.switchover = Some(switchover);
-                self.order(cx, Order::HandOver(to));
+                self.in_role(cx, |tenure| tenure.switch_over(to));
             }
             Err(why) => {
                 cx.out.push(Action::Reply { conn, message: SwitchoverReply::refused(why).encode(), keep: false })
@@ -90,7 +89,7 @@ impl Supervisor {
         match self.may_hand_over(cx.now) {
             Ok(()) => {
                 self.wanted_by = Some((conn, Switchover::new(cx.now, conn, &self.script_settings()).deadline()));
-                self.order(cx, Order::HandOver(Some(node)));
+                self.in_role(cx, |tenure| tenure.switch_over(Some(node)));
             }
             Err(why) => self.peers.refuse_fetch(conn, why),
         }
@@ -124,7 +123,7 @@ impl Supervisor {
     pub(super) fn mind_switchover(&mut self, cx: &mut Context<'_>) {
         let Some(switchover) = &mut self.switchover else { return };
         if let Some(from) = switchover.from() {
-            let here = self.report.as_ref().map(|report| report.state);
+            let here = self.latest.state();
             let there = self.peers.state_on(from).map(|(_, state)| state);
             if let Some(reply) = switchover.look_here(cx.now, self.role, here, there, self.peers.runs_on()) {
                 cx.out.push(reply);
@@ -132,12 +131,12 @@ impl Supervisor {
             }
             return;
         }
-        let lease = self.report.as_ref().and_then(|report| report.lease.as_ref());
+        let lease = self.latest.members();
         // A firewall may keep the calls of the new primary from this node, which hears of it by its answers alone then.
-        let answers = lease.and_then(|lease| lease.others.primary_answered()).map(|(_, node)| node);
+        let answers = lease.and_then(|lease| lease.primary_answered()).map(|(_, node)| node);
         let answers = |to| (answers == Some(to)).then_some((Role::Primary, State::Run));
         let there = switchover.to().and_then(|to| answers(to).or_else(|| self.peers.state_on(to)));
-        let here = self.report.as_ref().map(|report| report.state);
+        let here = self.latest.state();
         let elsewhere = self.peers.runs_on().filter(|node| switchover.to().is_some_and(|to| to != *node));
         let unfit = switchover.to().and_then(|to| lease?.why_no_takeover(to)).map(String::as_str);
         if let Some(reply) = switchover.look(cx.now, self.role, here, there, elsewhere, unfit) {

@@ -5,10 +5,8 @@ use alloc::string::String;
 use super::context::Context;
 use super::peers::Word;
 use super::{Process, Supervisor};
-use crate::daemon::ids::WorkerId;
 use crate::event::{Event, StaysSecondary};
-use crate::lease::Grant;
-use crate::tenure::order::Order;
+use crate::tenure::Tenure;
 use crate::time::{Duration, Instant};
 use crate::timing::complaints_needed;
 use crate::types::Role;
@@ -48,7 +46,9 @@ impl Supervisor {
             _ => None,
         };
         self.event(cx, Event::ComplaintHeard { from, count, threshold, stays });
-        self.order(cx, Order::Complaint);
+        if cx.may_complain() {
+            self.in_role(cx, Tenure::on_complaint);
+        }
         if self.is_legacy() && matches!(wish, Wish::WaitsForTurn | Wish::Stands) {
             self.take_over(cx, false);
         }
@@ -85,14 +85,11 @@ impl Supervisor {
         self.complaints.forget_before(now - (heartbeat + heartbeat / 8));
     }
 
-    /// The tenure has won the lease for this node.
-    pub(crate) fn on_won(&mut self, cx: &mut Context<'_>, id: WorkerId, grant: Grant) {
-        let is_current = matches!(self.worker, Process::Running(current) if current == id);
-        if !is_current || self.role != Role::Secondary {
-            return;
-        }
+    /// A secondary that has won the lease becomes primary.
+    pub(super) fn mind_victory(&mut self, cx: &mut Context<'_>) {
+        let Some(grant) = self.tenure().and_then(Tenure::won) else { return };
         if self.why_stay_secondary(cx.now).is_some() {
-            return self.order(cx, Order::StandDown);
+            return self.in_role(cx, Tenure::stand_down);
         }
         self.next.grant = Some(grant);
         let reason = self.why_won(cx.now);
@@ -110,7 +107,7 @@ impl Supervisor {
         if matches!(self.worker, Process::Ending { .. }) || self.leaving {
             return Some(StaysSecondary::Changing);
         }
-        if self.lease_report().is_some_and(|lease| lease.not_ready.is_some()) {
+        if self.tenure().and_then(Tenure::not_ready).is_some() {
             return Some(StaysSecondary::NotReady);
         }
         self.holds_off(now).filter(|_| !self.is_last(now)).map(StaysSecondary::HoldsOff)

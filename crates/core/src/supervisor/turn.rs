@@ -11,7 +11,6 @@ use super::{Context, Supervisor};
 use crate::daemon::turns::{Rank, Stage};
 use crate::event::{Event, RoleReason, StaysSecondary};
 use crate::lease::voter::Voter;
-use crate::tenure::order::Order;
 use crate::time::Instant;
 use crate::timing;
 use crate::types::{Role, State};
@@ -131,7 +130,7 @@ impl Supervisor {
             let highest = self.peers.voter().map_or(0, Voter::highest);
             let released = self.is_lease_free(cx.now);
             let given_back = self.peers.given_back(cx.now);
-            self.order(cx, Order::Stand { highest, released, given_back });
+            self.in_role(cx, |tenure| tenure.stand(highest, released, given_back));
         }
     }
 
@@ -196,13 +195,13 @@ impl Supervisor {
     /// It runs, or its `start` has failed, or it takes nothing over any more. A `start` that has failed is tried again without a turn, one
     /// heartbeat later.
     fn is_turn_over(&self, now: Instant) -> bool {
-        let report = self.report.as_ref().filter(|_| self.latest.acts_as_primary);
+        let tenure = self.tenure().filter(|_| self.latest.acts_as_primary);
         match self.role {
             _ if self.leaving || self.is_paused() => true,
-            Role::Primary => report.is_some_and(|report| match report.state {
+            Role::Primary => tenure.is_some_and(|tenure| match tenure.state() {
                 State::Run => true,
-                State::Starting => report.attempts > 1,
-                _ => report.attempts > 0,
+                State::Starting => tenure.attempts() > 1,
+                _ => tenure.attempts() > 0,
             }),
             Role::Secondary => self.why_stay_secondary(now).is_some(),
             Role::Init | Role::Watchdog => true,

@@ -1,20 +1,18 @@
 //! A watchdog: it complains at each heartbeat at which no primary runs the resource. Decides when, and counts the complaints.
 //!
 //! A secondary waits for a node that holds the lease (`notice.rs`); a watchdog also complains of one that holds it and runs nothing. Among originals
-//! the tenure polls, and its complaints are only counted here.
+//! the tenure polls.
 
 use super::{Context, Supervisor};
-use crate::complaints::Complaints;
 use crate::event::Event;
-use crate::tenure::order::Order;
-use crate::tenure::report::LeaseReport;
+use crate::tenure::Tenure;
 use crate::time::Instant;
 use crate::timing::complaint_after;
 use crate::types::Role;
 
 #[derive(Debug, Default)]
 pub(super) struct Watch {
-    /// The beginning of the silence. `None` until the tenure has told of the other nodes: before that it hears no orders.
+    /// The beginning of the silence. `None` until the tenure has begun.
     since: Option<Instant>,
     /// Heartbeats of the silence that were complained of.
     complained: u32,
@@ -24,7 +22,6 @@ pub(super) struct Watch {
     answered: Option<Instant>,
     /// Since when another node waits for its turn to start the resource.
     turn_awaited: Option<Instant>,
-    pub(super) complaints: Complaints,
 }
 
 impl Watch {
@@ -57,18 +54,18 @@ impl Supervisor {
         if self.watches_since().is_some() && !self.latest.watch.goes_on(cx.now) {
             self.latest.watch.is_heard = true;
             self.latest.watch.begin_anew(cx.now);
-            self.order(cx, Order::PrimaryRuns);
+            self.in_role(cx, Tenure::hear_primary);
         }
     }
 
     /// The answers of the other nodes to the tenure. A primary may be heard in no other way. A node that waits for its turn minds the resource, but
     /// is believed no longer than a complaint counts.
-    pub(super) fn watch_answers(&mut self, now: Instant, lease: &LeaseReport) {
+    pub(super) fn watch_answers(&mut self, now: Instant, answered: Option<Instant>, turn_awaited: bool) {
         let watch = &mut self.latest.watch;
-        let answered = lease.others.primary_answered().map(|(at, _)| at);
+
         let has_answered = answered > watch.answered;
         watch.answered = watch.answered.max(answered);
-        watch.turn_awaited = lease.turn_awaited.then(|| watch.turn_awaited.unwrap_or(now));
+        watch.turn_awaited = turn_awaited.then(|| watch.turn_awaited.unwrap_or(now));
         let is_awaited = watch.turn_awaited.is_some_and(|since| now.since(since) < self.settings.complaint_interval);
         if watch.since.is_none() || (!watch.is_heard && (has_answered || is_awaited)) {
             watch.begin_anew(now);
@@ -98,15 +95,11 @@ impl Supervisor {
 
     fn complain(&mut self, cx: &mut Context<'_>, released: bool) {
         self.latest.watch.is_heard = false;
-        self.count_complaint(cx);
-        self.order(cx, Order::Complain { released });
-    }
-
-    /// This node complains.
-    pub(super) fn count_complaint(&mut self, cx: &mut Context<'_>) {
-        self.latest.watch.complaints.add(cx.now);
-        let count = self.latest.watch.complaints.within(cx.now, self.settings.complaint_interval);
-        self.event(cx, Event::Complaining { count });
+        let complains = self.latest.tenure.as_mut().map(|tenure| tenure.base.count_complaint(cx.now));
+        complains.into_iter().for_each(|complains| self.event(cx, complains));
+        if released || cx.may_complain() {
+            self.in_role(cx, |tenure| tenure.complain(released));
+        }
     }
 }
 

@@ -6,9 +6,10 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
 use super::action::Action;
-use super::report::{Farewell, Report};
+use super::farewell::Farewell;
 use super::session::SessionId;
 use super::ward::Ward;
+use crate::complaints::Complaints;
 use crate::config::Resource;
 use crate::event::Event;
 use crate::failures::Failures;
@@ -16,7 +17,6 @@ use crate::hooks::{Exit, Finished, Hook, KILL_GRACE, Outcome, Reason, TERM_GRACE
 use crate::lateness::Lateness;
 use crate::pause::Flag;
 use crate::routine::REST_BEATS;
-use crate::tenure::finding::Finding;
 use crate::tenure::spacing::Spacing;
 use crate::tenure::watch::Watch;
 use crate::time::{Duration, Instant};
@@ -28,13 +28,11 @@ pub(crate) struct Base {
     pub(crate) resource: Box<Resource>,
     pub(crate) state: State,
     pub(crate) attempts: u32,
-    pub(super) ward: Ward,
+    pub(crate) ward: Ward,
     /// Hooks that are over, and what they mean not yet decided.
     pub(super) finished: VecDeque<Finished>,
     /// What the last `status` came to: the same trouble is told once, not at every heartbeat.
     pub(super) last_status: Option<Outcome>,
-    /// How long those took that said the same, since the last report.
-    pub(super) statuses: Vec<Duration>,
     /// How long the last one took.
     pub(super) status_took: Duration,
     pub(crate) spacing: Spacing,
@@ -62,10 +60,9 @@ pub(crate) struct Base {
     /// It is being found out whether the resource can be handed over: it is not started meanwhile.
     pub(crate) hands_over: bool,
     pub(super) next_link: u64,
-    pub(super) reported: Option<Report>,
-    /// The next report is due even if it says nothing new: what was heard of the others counts only while it is fresh.
-    pub(super) report_due: Instant,
-    pub(super) lateness: Lateness,
+    pub(crate) lateness: Lateness,
+    /// Those of this node as a watchdog.
+    pub(crate) complaints: Complaints,
     pub(super) out: Vec<Action>,
 }
 
@@ -74,12 +71,14 @@ impl Base {
         self.out.push(action);
     }
 
-    pub(crate) fn tell(&mut self, what: Finding) {
-        self.act(Action::Tell(what));
-    }
-
     pub(crate) fn event(&mut self, event: Event) {
         self.act(Action::Event(event));
+    }
+
+    /// This node complains; what the administrator is told of that.
+    pub(crate) fn count_complaint(&mut self, now: Instant) -> Event {
+        self.complaints.add(now);
+        Event::Complaining { count: self.complaints.within(now, self.resource.complaint_interval) }
     }
 
     pub(crate) const fn is_paused(&self) -> bool {
@@ -88,7 +87,7 @@ impl Base {
 
     /// Why it is not known whether the resource runs here, when the script is the reason.
     pub(crate) fn why_unknown(&self) -> Option<String> {
-        self.failures.told(false).iter().find(|failure| failure.is_of_status()).map(ToString::to_string)
+        self.failures.told(false).find(|failure| failure.is_of_status()).map(ToString::to_string)
     }
 
     pub(crate) fn new_link(&mut self) -> SessionId {

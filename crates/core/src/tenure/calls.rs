@@ -3,8 +3,9 @@
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
+use super::Base;
+use super::action::Action;
 use super::base::answer_of;
-use super::{Base, MAX_STATUSES};
 use crate::config::Program;
 use crate::event::Event;
 use crate::failures::{said_by_parts, why_not_ready};
@@ -98,8 +99,7 @@ impl Base {
             self.not_ready = why_not_ready(&output).map(ToString::to_string);
         }
         if is_as_before && self.last_status.as_ref() == Some(&finished.outcome) {
-            self.statuses.truncate(MAX_STATUSES - 1);
-            self.statuses.push(finished.took);
+            self.act(Action::Count(finished.took));
         } else {
             if is_status {
                 self.last_status = Some(finished.outcome.clone());

@@ -10,14 +10,31 @@ use crate::lease::rules::{Rule, is_off};
 use crate::tenure::members::Members;
 use crate::time::{Duration, Instant};
 use crate::types::State;
+use alloc::string::String;
 
 /// A call takes milliseconds. A host that has not answered within this part of a heartbeat is not waited for.
 const GREETING_PARTS: u32 = 4;
 
 impl Tenure {
+    /// Ends for the next tenure. `successor` alone may have the lease then. Where that is this node it waits, so hooks that only tell the script of
+    /// something get a heartbeat, not their whole time.
+    pub fn make_way(&mut self, reason: String, successor: Option<String>) {
+        let mode = if successor.as_ref() == Some(&self.base.node) { EndMode::Hurried } else { EndMode::Orderly };
+        self.base.successor = successor;
+        self.end(Farewell::AsOrdered, reason, mode);
+    }
+
+    /// Ends in a hurry, and nobody follows who would find what runs here. `goes_on`: a daemon comes back, so what is paused is left as it is.
+    pub fn leave(&mut self, reason: String, goes_on: bool) {
+        if goes_on {
+            self.leave_running(self.now);
+        }
+        self.end(Farewell::AsOrdered, reason, EndMode::Leaving);
+    }
+
     /// Decides, before this tenure ends, whether what runs goes on without it: only what a majority keeps its votes for, because nobody else
     /// can start that; and what a secondary has found running while it was paused.
-    pub(super) fn leave_running(&mut self, now: Instant) {
+    fn leave_running(&mut self, now: Instant) {
         if !self.base.is_paused() || self.base.ending.is_some() {
             return;
         }

@@ -4,9 +4,10 @@
 use alloc::format;
 use alloc::string::{String, ToString};
 
+use super::action::Action;
 use super::base::EndMode;
-use super::report::Farewell;
-use super::{Duty, Finding, Tenure};
+use super::farewell::Farewell;
+use super::{Duty, Tenure};
 use crate::time::{Duration, Instant};
 
 /// A node that is asked whether it is there has so long to answer, or a heartbeat where that is longer: a busy machine takes its time.
@@ -24,12 +25,17 @@ pub(super) struct Handover {
 }
 
 impl Tenure {
+    /// A primary hands the resource over to this node if that is ready, or to the best of those that are. A secondary has it handed over to itself.
+    pub fn switch_over(&mut self, to: Option<String>) {
+        self.early_handover = Some(to);
+    }
+
     /// The operator wants the resource elsewhere.
     fn hand_over(&mut self, now: Instant, to: Option<String>) {
         let answers_by = self.answers_by(now);
         let Some(members) = &mut self.members else { return };
         let Some(to) = to.or_else(|| members.best_successor()) else {
-            return self.base.tell(Finding::HandOverRefused("no secondary is connected".to_string()));
+            return self.base.act(Action::NoHandOver("no secondary is connected".to_string()));
         };
         let why_not = if self.base.ending.is_some() {
             Some(IS_ENDING.to_string())
@@ -39,7 +45,7 @@ impl Tenure {
             members.why_not_ready(&to).filter(|_| !members.may_be_ready_soon(&to))
         };
         if let Some(why) = why_not {
-            return self.base.tell(Finding::HandOverRefused(why));
+            return self.base.act(Action::NoHandOver(why));
         }
         members.beat_all(now, &mut self.base);
         self.handover = Some(Handover { to, answers_by, knows_by: now + self.base.resource.status_timeout });
@@ -96,7 +102,7 @@ impl Tenure {
             },
         };
         self.fetches_until = None;
-        why_not.into_iter().for_each(|why| self.base.tell(Finding::HandOverRefused(why)));
+        why_not.into_iter().for_each(|why| self.base.act(Action::NoHandOver(why)));
     }
 
     /// Nothing is stopped for a node that may be off: what it has said before is some heartbeats old.
@@ -121,7 +127,7 @@ impl Tenure {
         };
         let Some(Handover { to, .. }) = self.handover.take() else { return };
         match why_not {
-            Some(why) => self.base.tell(Finding::HandOverRefused(why)),
+            Some(why) => self.base.act(Action::NoHandOver(why)),
             None => {
                 let reason = format!("handing over to {to}");
                 self.base.successor = Some(to.clone());

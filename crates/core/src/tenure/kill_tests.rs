@@ -1,7 +1,10 @@
 //! Two ways to end: `stop`, which may take longer than a lease, and `kill`, when that is over.
 
+use alloc::string::ToString;
+
 use super::*;
 use crate::testing::lease::{Cluster, lease_config};
+use crate::testing::orders::Order;
 use crate::testing::worker::Action;
 use crate::testing::{Script, ms, s};
 
@@ -60,7 +63,7 @@ fn what_a_primary_finds_running_is_stopped_in_peace_unless_a_lease_of_before_may
 #[test]
 fn a_stop_on_purpose_takes_its_time_while_the_lease_is_renewed() {
     let mut cluster = runs(KNOWS);
-    cluster.order(Order::End { reason: "a test".to_string(), hurry: false, successor: None });
+    cluster.order(Order::End { reason: "a test".to_string(), successor: None });
     cluster.wait(s(50));
     assert_eq!(calls(&cluster).len(), 1, "nothing hurries it");
     assert_eq!(cluster.bench.runs(), Some(Hook::Stop));
@@ -72,7 +75,7 @@ fn a_stop_on_purpose_takes_its_time_while_the_lease_is_renewed() {
 #[test]
 fn a_stop_that_is_under_way_when_the_lease_ends_makes_way_for_a_kill_at_once() {
     let mut cluster = runs(KNOWS);
-    cluster.order(Order::End { reason: "a test".to_string(), hurry: false, successor: None });
+    cluster.order(Order::End { reason: "a test".to_string(), successor: None });
     let stop = cluster.bench.running.last().unwrap().id;
     cluster.wait(s(10));
     let since = cluster.bench.since_start();
@@ -90,7 +93,7 @@ fn a_stop_that_is_under_way_when_the_lease_ends_makes_way_for_a_kill_at_once() {
 #[test]
 fn a_stop_that_fails_is_followed_by_a_kill() {
     let mut cluster = runs(KNOWS);
-    cluster.order(Order::End { reason: "a test".to_string(), hurry: false, successor: None });
+    cluster.order(Order::End { reason: "a test".to_string(), successor: None });
     cluster.bench.ends(Hook::Stop, 1);
     cluster.bench.ends(Hook::Status, 0);
     cluster.wait(s(3));
@@ -108,7 +111,7 @@ fn votes_are_asked_for_no_longer_than_a_kill_takes() {
 fn a_stop_that_has_failed_is_not_tried_later_than_the_lease_ends() {
     let short = "heartbeat_interval 100ms timeout 200ms lease 300ms kill_timeout 50ms stop_timeout 60";
     let mut cluster = runs(short);
-    cluster.order(Order::End { reason: "a test".to_string(), hurry: false, successor: None });
+    cluster.order(Order::End { reason: "a test".to_string(), successor: None });
     is_cut_off(&mut cluster);
     let since = cluster.bench.since_start();
     cluster.bench.ends(Hook::Stop, 1);
@@ -124,7 +127,7 @@ fn a_stop_that_has_failed_is_not_tried_later_than_the_lease_ends() {
 fn a_status_that_hangs_after_a_failed_stop_does_not_outlast_the_lease() {
     for (settings, expected) in [(KNOWS, Hook::Kill), ("", Hook::Stop)] {
         let mut cluster = runs(settings);
-        cluster.order(Order::End { reason: "a test".to_string(), hurry: false, successor: None });
+        cluster.order(Order::End { reason: "a test".to_string(), successor: None });
         cluster.bench.ends(Hook::Stop, 1);
         let since = cluster.bench.since_start();
         is_cut_off(&mut cluster);
@@ -190,7 +193,7 @@ fn a_kill_timeout_that_a_reload_takes_away_counts_until_the_votes_are_given_for_
 #[test]
 fn the_next_worker_ends_the_resource_as_the_voters_were_promised_whatever_its_file_says() {
     let before = runs(KNOWS);
-    let promised = before.lease().promised;
+    let promised = before.lease().permit().map(|permit| permit.budget);
     let resource = lease_config(&["b", "c"], "", KNOWS_NO_MORE).resources.remove(0);
     let part = LeasePart { keep_until: Some(crate::testing::START + s(2)), promised, ..Cluster::part(None) };
     let mut cluster = Cluster::with_part(Role::Primary, resource, &[], part, Script { runs: true, ..Script::GOOD });

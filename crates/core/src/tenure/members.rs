@@ -15,18 +15,18 @@ use crate::hooks::Hook;
 use crate::lease::claim::Claim;
 use crate::lease::counts::Counts;
 use crate::lease::rules::{Rule, is_off};
-use crate::lease::{Ask, Budget, GivenBack, Grant, Refusal, Release, Unasked, Voters};
+use crate::lease::{Ask, Budget, GivenBack, Refusal, Release, Unasked, Voters};
 use crate::pair::{is_pair, outgrows_pair};
 use crate::routine::REST_BEATS;
 use crate::tenure::action::Action;
 use crate::tenure::assignment::LeasePart;
 use crate::tenure::base::Base;
-use crate::tenure::finding::Finding;
 use crate::time::{Instant, next_beat};
 use crate::timing::terms;
 use crate::types::{Role, State};
 use crate::wire::peer::{Heard, Said};
 
+mod answers;
 mod candidate;
 mod free;
 mod lender;
@@ -51,8 +51,6 @@ const CALL_PARTS: u32 = 8;
 /// What the role must know of.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum News {
-    /// The lease is won.
-    Won(Grant),
     /// A member has answered that it is primary and runs the resource.
     PrimaryRuns,
     /// Another node is primary, and better.
@@ -63,9 +61,12 @@ pub(crate) enum News {
     Gone { holder: String, epoch: u64 },
 }
 
+/// The lease, and the other nodes as they answer this one.
 #[derive(Debug)]
-pub(crate) struct Members {
+pub struct Members {
     began: Instant,
+    /// The last turn. What was so then is so for as long as the resource is calm.
+    looked: Instant,
     role: Role,
     claim: Claim,
     /// Until when the lease runs that the tenure before held.
@@ -105,7 +106,7 @@ pub(crate) struct Members {
     left: Option<String>,
     /// Of two nodes that turn each other off the other one, which keeps its vote for the lease that is held here.
     kept_by: Option<String>,
-    counts: Counts,
+    pub(crate) counts: Counts,
     /// This tenure is about to leave what runs: its votes shall be kept without end, however long the pause lasts.
     leaves: bool,
     /// The daemon is being replaced, and the lease is too short for that: votes shall be kept until then.
@@ -159,6 +160,7 @@ impl Members {
         let keep_until = part.keep_until.filter(|_| !is_inherited);
         let mut members = Self {
             began: now,
+            looked: now,
             role,
             claim,
             keep_until,
@@ -268,6 +270,7 @@ impl Members {
 
     /// What depends on the time alone. `hears_primary`: the primary beats to this node.
     pub(crate) fn on_timer(&mut self, now: Instant, base: &mut Base, hears_primary: bool) {
+        self.looked = now;
         self.drop_silent(now, base);
 
         self.count_on_kept();
@@ -334,11 +337,6 @@ impl Members {
         }
     }
 
-    /// Whether a node answers that it runs the resource.
-    pub(crate) fn sees_a_primary(&self) -> bool {
-        self.list.iter().any(|member| member.heard.as_ref().is_some_and(Heard::says_it_runs))
-    }
-
     /// Those that are not connected, by their places; but no friend that may be no node, when all nodes are there.
     fn missing(&self) -> impl Iterator<Item = usize> {
         let nodes = self.claim.voters().len().max(self.new_voters.as_ref().map_or(0, Voters::len));
@@ -365,7 +363,7 @@ impl Members {
     /// The digest of the voters in the configuration, and how many votes are kept for this node.
     fn configured(&self) -> (u64, u32) {
         let voters = self.new_voters.as_ref().unwrap_or_else(|| self.claim.voters()).digest();
-        (voters, u32::try_from(self.claim.kept()).unwrap_or(u32::MAX))
+        (voters, self.kept())
     }
 
     /// From now on votes are asked for that are kept without end.
@@ -411,7 +409,7 @@ impl Members {
             member.beat(now, base, voters, ask.clone());
         }
         if let Some(ask) = ask {
-            base.tell(Finding::Ask(ask));
+            base.act(Action::Ask(ask));
         }
     }
 

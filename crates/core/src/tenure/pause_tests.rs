@@ -4,10 +4,12 @@ use super::*;
 use crate::lease::{FOR_EVER, Kind};
 use crate::pause::{Pause, Paused};
 use crate::testing::lease::{Cluster, lease_config};
+use crate::testing::orders::Order;
 use crate::testing::worker::{Action, Input};
 use crate::testing::{Bench, START, Script, ms, s};
 use crate::wire::peer::Said;
 use alloc::string::String;
+use alloc::string::ToString;
 
 fn pause(version: u64) -> Pause {
     let paused = Paused { by: "root".into(), since_unix_s: 0, left: None };
@@ -25,7 +27,7 @@ fn paused() -> Cluster {
     assert_eq!(cluster.bench.state(), State::Run);
     cluster.order(Order::Pause(pause(1)));
     cluster.wait(ms(1500));
-    assert_eq!(cluster.lease().kept, 3);
+    assert_eq!(cluster.lease().kept(), 3);
     cluster.take();
     cluster
 }
@@ -45,7 +47,7 @@ fn dies(cluster: &mut Cluster) {
 }
 
 fn releases(cluster: &Cluster) -> usize {
-    cluster.count(|action| matches!(action, Action::Tell(Finding::Release(_)) | Action::Say(_, Said::Release(_))))
+    cluster.count(|action| matches!(action, Action::Release(_) | Action::Say(_, Said::Release(_))))
 }
 
 fn assignment(role: Role, part: LeasePart) -> Assignment {
@@ -73,7 +75,7 @@ fn what_dies_while_it_is_paused_is_neither_started_nor_given_up() {
     cluster.order(Order::Pause(resume(2)));
     cluster.wait(s(2));
     assert_eq!(cluster.bench.state(), State::Run);
-    assert_eq!(cluster.bench.report.clone().unwrap().attempts, 0);
+    assert_eq!(cluster.bench.tenure().attempts(), 0);
 }
 
 #[test]
@@ -83,7 +85,7 @@ fn with_a_majority_that_keeps_its_votes_an_isolated_primary_goes_on_while_it_is_
     gone(&mut cluster, "c");
     cluster.wait(s(100));
     assert_eq!(calls(&cluster, Hook::Stop), 0);
-    assert_eq!(cluster.lease().runs_until, Some(FOR_EVER));
+    assert_eq!(cluster.lease().lease_ends(), Some(FOR_EVER));
     // After the pause as well: it could not renew, and nobody else could start.
     cluster.order(Order::Pause(resume(2)));
     cluster.wait(s(100));
@@ -93,8 +95,8 @@ fn with_a_majority_that_keeps_its_votes_an_isolated_primary_goes_on_while_it_is_
         (peer.is_up, peer.is_mute) = (true, false);
     }
     cluster.wait(s(5));
-    assert_eq!((cluster.lease().kept, calls(&cluster, Hook::Stop)), (0, 0));
-    assert!(cluster.lease().runs_until.unwrap() <= cluster.bench.now + s(3));
+    assert_eq!((cluster.lease().kept(), calls(&cluster, Hook::Stop)), (0, 0));
+    assert!(cluster.lease().lease_ends().unwrap() <= cluster.bench.now + s(3));
 }
 
 #[test]
@@ -188,9 +190,7 @@ fn after_the_pause_what_was_left_running_has_the_time_of_a_lease_from_the_first_
         cluster.wait(s(8));
         let stop = cluster.hooks().into_iter().find(|(_, hook)| *hook == Hook::Stop).unwrap().0;
         assert_eq!(stop, asked + s(3));
-        assert!(
-            cluster.log.iter().all(|(at, action)| *at >= stop || !matches!(action, Action::Tell(Finding::Release(_))))
-        );
+        assert!(cluster.log.iter().all(|(at, action)| *at >= stop || !matches!(action, Action::Release(_))));
     }
 }
 
@@ -220,7 +220,7 @@ fn a_secondary_leaves_alone_what_it_finds_running_while_it_is_paused() {
 fn a_secondary_that_takes_over_right_after_a_pause_leaves_nothing_running_between_two_workers() {
     let mut bench = found_running(Role::Secondary, part(pause(1)));
     bench.order(Order::Pause(resume(2)));
-    bench.order(Order::End { reason: String::new(), hurry: true, successor: Some("a".into()) });
+    bench.order(Order::End { reason: String::new(), successor: Some("a".into()) });
     bench.wait(s(1));
     assert_eq!((bench.calls(Hook::Stop), bench.state()), (1, State::Stopped));
 }
@@ -273,20 +273,18 @@ fn a_candidate_stands_down_when_it_is_paused() {
 }
 
 #[test]
-fn news_of_a_pause_go_to_the_daemon_and_to_the_other_nodes() {
+fn news_of_a_pause_go_to_the_other_nodes() {
     let mut cluster = Cluster::new(Role::Secondary, &["b", "c"], "", "");
     cluster.wait(ms(500));
     cluster.peer("b").pause = Some(pause(4));
     cluster.take();
     cluster.wait(s(1));
-    assert_eq!(cluster.count(|action| *action == Action::Tell(Finding::PauseHeard(pause(4)))), 1);
     cluster.order(Order::Pause(pause(4)));
     cluster.take();
     cluster.wait(s(1));
     let told = cluster.said("c").into_iter().filter(|(_, said)| matches!(said, Said::Beat { pause: Some(_), .. }));
     assert_eq!(told.count(), 1);
-    assert_eq!(cluster.count(|action| matches!(action, Action::Tell(Finding::PauseHeard(_)))), 0);
-    assert_eq!(cluster.lease().know, ["b"]);
+    assert_eq!(["b", "c"].map(|node| cluster.lease().knows_of(node, &pause(4))), [true, false]);
 }
 
 #[test]
@@ -314,7 +312,7 @@ fn a_node_more_does_not_end_a_lease_that_the_kept_votes_of_fewer_still_carry() {
     cluster.order(Order::Pause(pause(1)));
     cluster.wait(s(10));
     // Of three nodes two keep their votes; of four that would be too few.
-    assert_eq!((cluster.lease().kept, cluster.bench.state()), (2, State::Run));
+    assert_eq!((cluster.lease().kept(), cluster.bench.state()), (2, State::Run));
     let new = lease_config(&["b", "c", "d"], "", "").resources.remove(0);
     let digest = crate::lease::Voters::of(&new).digest();
     cluster.order(Order::Reconfigure(Box::new(new)));
@@ -326,7 +324,7 @@ fn a_node_more_does_not_end_a_lease_that_the_kept_votes_of_fewer_still_carry() {
     cluster.peer("c").refuses = None;
     cluster.order(Order::Pause(resume(2)));
     cluster.wait(s(100));
-    assert_eq!((calls(&cluster, Hook::Stop), cluster.lease().voters), (0, 4));
+    assert_eq!((calls(&cluster, Hook::Stop), cluster.lease().voters()), (0, 4));
 }
 
 #[test]
@@ -338,5 +336,8 @@ fn what_a_start_waits_for_names_no_time_that_would_be_old_in_a_moment() {
     cluster.order(Order::Pause(pause));
     cluster.bench.script = Some(crate::testing::Script::GOOD);
     cluster.wait(s(3));
-    assert_eq!(cluster.lease().waits.as_deref(), Some("paused by op on b since 1970-01-01 00:00:00 UTC"));
+    assert_eq!(
+        cluster.bench.tenure().waits(cluster.bench.now).as_deref(),
+        Some("paused by op on b since 1970-01-01 00:00:00 UTC")
+    );
 }

@@ -18,7 +18,7 @@ use crate::originals::secondaries::Secondaries;
 use crate::tenure::assignment::LeasePart;
 use crate::tenure::base::{Base, answer_of};
 use crate::tenure::members::Members;
-use crate::tenure::report::RemoteReport;
+use crate::tenure::session::RemoteReport;
 use crate::tenure::session::SessionEvent;
 use crate::tenure::session::SessionId;
 use crate::time::{Duration, Instant, next_beat};

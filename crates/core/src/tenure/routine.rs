@@ -1,6 +1,7 @@
 //! Decides whether the next heartbeats would be like the last one ([`Routine`]), and how the tenure goes on after them.
 
-use super::{Duty, Input, SessionEvent, Tenure};
+use super::session::SessionId;
+use super::{Duty, SessionEvent, Tenure};
 use crate::hooks::{Exit, Outcome};
 use crate::routine::{REST_BEATS, Routine};
 use crate::time::{Duration, Instant};
@@ -22,8 +23,12 @@ impl Tenure {
     /// What is done at each heartbeat as long as nothing changes; `None`: something is under way.
     pub(crate) fn routine(&self, now: Instant) -> Option<Routine> {
         let (base, heartbeat) = (&self.base, self.base.heartbeat());
-        let is_busy =
-            base.ending.is_some() || base.is_paused() || base.must_stop || base.hands_over || !base.ward.is_clear();
+        let is_busy = self.is_attended
+            || base.ending.is_some()
+            || base.is_paused()
+            || base.must_stop
+            || base.hands_over
+            || !base.ward.is_clear();
         let is_hasty = heartbeat < LEAST_HEARTBEAT || base.status_took > heartbeat;
         let calm_beats = if base.spacing.is_one_of_many() { MANY_CALM_BEATS } else { CALM_BEATS };
         if is_busy || base.awaits_watch || is_hasty || now.since(self.calm_since) < heartbeat * calm_beats {
@@ -36,7 +41,9 @@ impl Tenure {
                 (Some(0), 1)
             }
             // A primary that only answers is heard of by those answers alone.
-            (Duty::Secondary(secondary), _) if !secondary.hears_primary() && members.sees_a_primary() => return None,
+            (Duty::Secondary(secondary), _) if !secondary.hears_primary() && members.primary_answered().is_some() => {
+                return None;
+            }
             (Duty::Secondary(secondary), State::Stopped) if secondary.is_calm() => {
                 (Some(1), if secondary.hears_primary() { REST_BEATS } else { 1 })
             }
@@ -48,10 +55,10 @@ impl Tenure {
         Some(Routine { sessions, beats, lease, status, status_beats: base.watch.status_beats(heartbeat), due, ends })
     }
 
-    /// Whether an input says only that a node which was not there before still is not.
-    pub(crate) fn shrugs_off(&mut self, input: &Input) -> bool {
-        let Input::Link(link, SessionEvent::Failed(_) | SessionEvent::Refused { .. }) = input else { return false };
-        self.members.as_mut().is_some_and(|members| members.forget_attempt(*link))
+    /// Whether this says only that a node which was not there before still is not.
+    pub(crate) fn shrugs_off(&mut self, session: SessionId, event: &SessionEvent) -> bool {
+        matches!(event, SessionEvent::Failed(_) | SessionEvent::Refused { .. })
+            && self.members.as_mut().is_some_and(|members| members.forget_attempt(session))
     }
 
     /// The routine has renewed the lease until then.
@@ -75,9 +82,10 @@ impl Tenure {
         if doubts || !self.base.spacing.is_one_of_many() {
             self.calm_since = now;
         }
-        self.base.report_due = now;
+
         self.base.ward.spare(now);
         self.base.last_status = said.map(Outcome::Ended).or(self.base.last_status.take());
         self.base.ward.hold(is_called.then(|| now + self.base.heartbeat() / HOLD_PARTS));
+        self.attend(now);
     }
 }

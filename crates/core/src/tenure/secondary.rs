@@ -12,7 +12,7 @@ use crate::lease::FOR_EVER;
 use crate::originals::input::OriginalInput;
 use crate::originals::served::Served;
 use crate::tenure::base::{Base, answer_of};
-use crate::tenure::report::RemoteReport;
+use crate::tenure::session::RemoteReport;
 use crate::time::{Instant, next_beat};
 use crate::types::State;
 

@@ -3,6 +3,7 @@
 use alloc::boxed::Box;
 use alloc::string::String;
 
+use crate::types::Role;
 use crate::types::State;
 use crate::wire::peer::Heard;
 
@@ -39,4 +40,13 @@ pub enum SessionEvent {
     Failed(String),
     /// The remote takes connections, but did not answer the handshake in time.
     Silent(String),
+}
+
+/// What `status` says of a remote.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum RemoteReport {
+    /// Primary and secondary: whether there is a connection.
+    Connected(bool),
+    /// Watchdog: what the last poll said.
+    Polled(Option<Role>, State),
 }

@@ -2,10 +2,14 @@
 
 extern crate std;
 
+use alloc::string::ToString;
+
 use super::*;
+use crate::config::Resource;
 use crate::config::{Part, Program};
 use crate::event::Level;
 use crate::hooks::Exit;
+use crate::testing::orders::Order;
 use crate::testing::worker::{Action, Input};
 use crate::testing::{B, Bench, Script, assignment, ms, resource, s};
 
@@ -60,13 +64,6 @@ fn the_script_hears_of_the_role_before_anything_else() {
         let mut bench = worker(role, Some(old), ALONE);
         assert_eq!(bench.hooks(), [(s(0), Hook::Role { old, new: role })]);
         assert_eq!(bench.running.len(), 1);
-    }
-}
-
-#[test]
-fn the_first_thing_it_says_is_what_status_shall_say() {
-    for role in Role::ALL {
-        assert!(matches!(worker(role, None, "").actions[0].1, Action::Tell(Finding::Report(_))));
     }
 }
 
@@ -216,13 +213,12 @@ fn a_hurried_end_waits_one_heartbeat_for_hooks_that_only_take_note() {
     bench.ends(Hook::Status, 1);
     bench.order(Order::Complaint);
     bench.take();
-    bench.order(Order::End { reason: "takeover".to_string(), hurry: true, successor: None });
+    bench.order(Order::End { reason: "takeover".to_string(), successor: Some("a".into()) });
     bench.wait(s(1) - ms(1));
     assert_eq!(bench.farewell, None);
     bench.wait(ms(1));
     assert_eq!(bench.farewell, Some(Farewell::AsOrdered));
-    let mut actions = bench.take();
-    actions.retain(|action| !matches!(action, Action::Tell(Finding::Report(_))));
+    let actions = bench.take();
     assert!(matches!(actions[..], [Action::KillHook(_), Action::Exit(_)]));
 }
 
@@ -269,7 +265,7 @@ fn no_process_is_started_for_an_event_that_nothing_of_the_resource_wants_to_know
 fn an_end_that_becomes_urgent_does_not_begin_again() {
     let mut bench = running();
     bench.end();
-    bench.order(Order::End { reason: "again".to_string(), hurry: true, successor: None });
+    bench.order(Order::End { reason: "again".to_string(), successor: Some("a".into()) });
     bench.give(Input::DaemonGone);
     bench.give(Input::DaemonGone);
     bench.ends(Hook::Stop, 0);
@@ -348,34 +344,6 @@ fn the_same_trouble_with_status_is_told_once() {
     bench.wait(s(3));
     let status_failed = |event: &Event| matches!(event, Event::HookEnded { hook: Hook::Status, outcome, .. } if !outcome.is_success() && event.level() > Level::Debug);
     assert_eq!(bench.told().iter().filter(|event| status_failed(event)).count(), 1);
-}
-
-#[test]
-fn a_report_is_made_at_every_heartbeat_and_when_something_has_changed_and_comes_first() {
-    let mut bench = running();
-    let reports = |bench: &mut Bench| {
-        let is_report = |action: &Action| matches!(action, Action::Tell(Finding::Report(_)));
-        bench.take().iter().filter(|action| is_report(action)).count()
-    };
-    for _ in 0..3 {
-        bench.wait(s(1));
-        assert_eq!(reports(&mut bench), 1, "a sign of life");
-        bench.ends(Hook::Status, 0);
-        bench.wait(s(1) - ms(1));
-        assert_eq!(reports(&mut bench), 0, "nothing is new");
-        bench.wait(ms(1));
-        bench.ends(Hook::Status, 0);
-        bench.take();
-    }
-    bench.wait(s(1));
-    bench.take();
-    bench.ends(Hook::Status, 1);
-    let actions = bench.take();
-    let report = actions
-        .iter()
-        .position(|action| matches!(action, Action::Tell(Finding::Report(report)) if report.state == State::Starting));
-    let start = actions.iter().position(|action| matches!(action, Action::RunHook(call) if call.hook == Hook::Start));
-    assert!(report < start);
 }
 
 #[test]

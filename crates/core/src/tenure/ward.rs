@@ -4,7 +4,6 @@ use alloc::boxed::Box;
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
-use super::action::Action;
 use crate::guardian::words::{Account, Brief, Command, Deed, Is, Permit, Will};
 use crate::hooks::Hook;
 use crate::lease::FOR_EVER;
@@ -125,7 +124,7 @@ impl Ward {
         self.spared_until = now;
     }
 
-    pub(super) const fn hold(&mut self, until: Option<Instant>) {
+    pub(crate) const fn hold(&mut self, until: Option<Instant>) {
         self.held_until = until;
     }
 
@@ -151,8 +150,8 @@ impl Ward {
         self.asks_at(heartbeat).into_iter().chain(self.held_until).min()
     }
 
-    /// What it has to be told at the end of a turn.
-    pub(super) fn flush(&mut self, now: Instant, heartbeat: Duration, will: Will) -> Vec<Action> {
+    /// What it has to be told at the end of a turn: a new deadline, and a brief.
+    pub(super) fn flush(&mut self, now: Instant, heartbeat: Duration, will: Will) -> (Option<Instant>, Option<Brief>) {
         let told = core::mem::replace(&mut self.told_permit, self.permit);
         // A deadline overtakes briefs, so it must be right by every permit that the guardian may still go by.
         let is_longer = |(old, new): (Permit, Permit)| {
@@ -173,7 +172,7 @@ impl Ward {
             || self.asks_at(heartbeat).is_some_and(|at| now >= at);
         // It goes by no permit before the first brief.
         let brief = is_due.then(|| Brief { will, ..self.brief(now, changes_permit && self.number > 0, commands) });
-        deadline.map(Action::Deadline).into_iter().chain(brief.map(Action::Brief)).collect()
+        (deadline, brief)
     }
 
     /// Asks for a sign of life, unless one is owed.

@@ -18,7 +18,7 @@ impl Tenure {
             Duty::Primary(_) => {
                 let kept = members.filter(|members| members.is_kept());
                 // What a majority keeps its votes for runs on with no guardian at all. That it does without the other one of two nodes is not on disk.
-                let is_left = is_left || (is_paused && kept.is_some_and(|members| !members.is_left_alone()));
+                let is_left = is_left || (is_paused && kept.is_some_and(|members| members.stands_for().is_none()));
                 let waits = members.filter(|_| !is_left).map(Members::heritage);
                 Will { waits, stops: !is_left, kept: kept.map(Members::kept_of), ..will }
             }

@@ -79,7 +79,7 @@ impl DaemonBench {
 
     /// A daemon with nothing around it.
     pub(crate) fn bare(now: Instant, config: Config, peers: PeerProtocol, found: Found) -> (Daemon, Vec<Action>) {
-        Daemon::with_found(now, config, peers, 1, Found { is_whole: true, ..found })
+        Daemon::with_found(now, config, peers, 1, Found { ..found })
     }
 
     fn speaking(config: Config, peers: PeerProtocol) -> Self {

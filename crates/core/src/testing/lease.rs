@@ -5,8 +5,7 @@ use crate::fitness::Unfit;
 use crate::lease::counts::Counts;
 use crate::lease::{Ask, Grant, Kind, Refusal, Terms, Verdict, Voters};
 use crate::pause::Pause;
-use crate::tenure::finding::Finding;
-use crate::tenure::{LeasePart, LeaseReport};
+use crate::tenure::LeasePart;
 use crate::wire::peer::{Heard, Said};
 
 /// Node `a`, where the test runs, with these other nodes: heartbeat 1 s, timeout 2 s, lease 3 s, stop budget 1 s unless `inside` (the resource)
@@ -187,7 +186,7 @@ impl Cluster {
                     self.bench.news(link, SessionEvent::Heard(Box::new(heard)));
                 }
             }
-            Action::Tell(Finding::Ask(ask)) => {
+            Action::Ask(ask) => {
                 let verdict = Verdict {
                     round: ask.round,
                     highest: ask.epoch,
@@ -247,7 +246,7 @@ impl Cluster {
         self.log
             .iter()
             .filter_map(|(at, action)| match action {
-                Action::Tell(Finding::Ask(ask)) if ask.kind == kind => Some((*at, ask.clone())),
+                Action::Ask(ask) if ask.kind == kind => Some((*at, ask.clone())),
                 _ => None,
             })
             .collect()
@@ -278,8 +277,8 @@ impl Cluster {
         self.log.iter().filter(|(_, action)| is(action)).count()
     }
 
-    pub(crate) fn lease(&self) -> LeaseReport {
-        self.bench.report.clone().unwrap().lease.unwrap()
+    pub(crate) fn lease(&self) -> &crate::tenure::Members {
+        self.bench.tenure().members().unwrap()
     }
 }
 

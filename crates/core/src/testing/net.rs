@@ -105,7 +105,7 @@ impl Net {
         let gone = waiting.iter().filter(|(name, _)| config.resources.iter().all(|resource| resource.name != **name));
         let left =
             gone.map(|(name, waits)| (name.clone(), Left { runs: waits.runs.clone(), is_in_hand: true })).collect();
-        let found = Found { waiting, left, is_whole: true, ..Found::default() };
+        let found = Found { waiting, left, ..Found::default() };
         let (daemon, actions) = Daemon::with_found(self.now, config, peers, self.count, found);
         self.nodes[at].daemon = Some(daemon);
         self.carry_out(at, actions);

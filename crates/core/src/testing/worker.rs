@@ -11,11 +11,13 @@ use super::machines::config::Address;
 use super::machines::event::Event;
 use super::machines::guardian::{self, Account, Charge, Guardian};
 use super::machines::hooks::{Call, Exit};
+use super::machines::lease::{Ask, Release};
 use super::machines::tenure::{
-    self, Assignment, Farewell, Finding, Order, OriginalAction, OriginalInput, SessionEvent, SessionId, Tenure,
+    self, Assignment, Farewell, OriginalAction, OriginalInput, SessionEvent, SessionId, Tenure,
 };
 use super::machines::time::{Duration, Instant};
 use super::machines::wire::peer::Said;
+use super::orders::Order;
 
 /// Accounts that one input may cause: beyond that the two would talk for ever.
 const MAX_ACCOUNTS: usize = 100;
@@ -48,7 +50,9 @@ pub(crate) enum Action {
     Say(SessionId, Said),
     Disconnect(SessionId),
     Original(OriginalAction),
-    Tell(Finding),
+    Ask(Ask),
+    Release(Release),
+    NoHandOver(String),
     Event(Event),
     RunHook(Call),
     TerminateHook(u64),
@@ -73,24 +77,26 @@ pub(crate) struct Worker {
 impl Worker {
     pub(crate) fn new(now: Instant, assignment: Assignment) -> (Box<Self>, Vec<Action>) {
         let (charge, has_lease) = (assignment.charge(), assignment.lease.is_some());
-        let (tenure, mut wanted) = Tenure::new(now, assignment);
-        let tenure::Action::Brief(first) = wanted.remove(0) else { panic!("the guardian is told first") };
+        let mut tenure = Tenure::new(now, assignment);
+        let (first, wanted) = (tenure.first_brief(), tenure.finish_turn());
         let (guardian, done) = Guardian::new(now, Charge { first, ..charge }, None, false);
         let (tenure, (prolonged, accounts, out)) = (Some(tenure), Default::default());
         let mut worker = Box::new(Self { tenure, guardian, has_lease, prolonged, accounts, has_exited: false, out });
-        worker.for_tenure(now, wanted);
         worker.for_guardian(done);
+        worker.for_tenure(now, wanted);
         let actions = worker.settle(now);
         (worker, actions)
     }
 
     pub(crate) fn handle(&mut self, now: Instant, input: Input) -> Vec<Action> {
         match input {
-            Input::Timer => self.tell_tenure(now, tenure::Input::Timer),
-            Input::Order(order) => self.tell_tenure(now, tenure::Input::Order(order)),
-            Input::Link(id, event) if self.has_lease => self.tell_tenure(now, tenure::Input::Link(id, event)),
-            Input::Link(id, event) => self.tell_tenure(now, tenure::Input::Original(OriginalInput::Link(id, event))),
-            Input::Original(said) => self.tell_tenure(now, tenure::Input::Original(said)),
+            Input::Timer => self.tell_tenure(now, |_| {}),
+            Input::Order(order) => self.tell_tenure(now, |tenure| order.call(tenure)),
+            Input::Link(id, event) if self.has_lease => self.tell_tenure(now, |tenure| tenure.on_session(id, event)),
+            Input::Link(id, event) => {
+                self.tell_tenure(now, |tenure| tenure.on_original(OriginalInput::Link(id, event)))
+            }
+            Input::Original(said) => self.tell_tenure(now, |tenure| tenure.on_original(said)),
             Input::DaemonGone if self.tenure.take().is_none() => {}
             Input::DaemonGone => self.tell_guardian(now, guardian::Input::DaemonGone),
             Input::Dismissed => self.tell_guardian(now, guardian::Input::Dismissed),
@@ -115,11 +121,11 @@ impl Worker {
     fn settle(&mut self, now: Instant) -> Vec<Action> {
         self.tell_guardian(now, guardian::Input::Timer);
         if self.accounts.is_empty() && self.tenure_deadline().is_some_and(|at| at <= now) {
-            self.tell_tenure(now, tenure::Input::Timer);
+            self.tell_tenure(now, |_| {});
         }
         for _ in 0..MAX_ACCOUNTS {
             let Some(account) = self.accounts.pop_front() else { break };
-            self.tell_tenure(now, tenure::Input::Account(account));
+            self.tell_tenure(now, |tenure| tenure.on_account(account));
         }
         assert!(self.accounts.is_empty(), "{:?}", self.accounts);
         if self.has_exited {
@@ -129,9 +135,11 @@ impl Worker {
         core::mem::take(&mut self.out)
     }
 
-    fn tell_tenure(&mut self, now: Instant, input: tenure::Input) {
-        let wanted = self.tenure.as_mut().map(|tenure| tenure.handle(now, input));
-        self.for_tenure(now, wanted.unwrap_or_default());
+    fn tell_tenure(&mut self, now: Instant, change: impl FnOnce(&mut Tenure)) {
+        let Some(tenure) = self.tenure.as_mut().and_then(|tenure| tenure.attend(now)) else { return };
+        change(tenure);
+        let wanted = tenure.finish_turn();
+        self.for_tenure(now, wanted);
     }
 
     fn tell_guardian(&mut self, now: Instant, input: guardian::Input) {
@@ -155,7 +163,10 @@ impl Worker {
                 }
                 tenure::Action::Say(id, said) => self.out.push(Action::Say(id, said)),
                 tenure::Action::Original(action) => self.out.push(Action::Original(action)),
-                tenure::Action::Tell(finding) => self.out.push(Action::Tell(finding)),
+                tenure::Action::Ask(ask) => self.out.push(Action::Ask(ask)),
+                tenure::Action::Release(release) => self.out.push(Action::Release(release)),
+                tenure::Action::NoHandOver(why) => self.out.push(Action::NoHandOver(why)),
+                tenure::Action::Count(_) => {}
                 tenure::Action::Event(event) => self.out.push(Action::Event(event)),
             }
         }

@@ -172,7 +172,7 @@ impl Subject<'_> {
     }
 
     fn state(&self) -> Option<State> {
-        self.supervisor.report().map(|report| report.state)
+        self.supervisor.state()
     }
 
     /// Whether so many nodes are in reach that votes can be had; `None`: that is not known here.

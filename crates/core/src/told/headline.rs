@@ -13,9 +13,9 @@ const MAX_NAMES: usize = 3;
 /// The line, of all resources of a node.
 pub fn headline(resources: &[Supervisor]) -> String {
     // One that does not stay up runs now and then.
-    let state = |of: &Supervisor| match of.report() {
-        Some(report) if report.ended > 0 => State::Starting,
-        report => report.map_or(State::Unknown, |report| report.state),
+    let state = |of: &Supervisor| match of.tenure() {
+        Some(tenure) if tenure.ended_often().is_some() => State::Starting,
+        _ => of.state().unwrap_or(State::Unknown),
     };
     let line = line(resources.iter().map(|of| (of.settings().name.as_str(), of.role(), state(of), of.is_paused())));
     let nobody = names(resources.iter().filter(|of| of.runs_nowhere()).map(|of| of.settings().name.as_str()));

@@ -101,7 +101,7 @@ pub(crate) fn off(supervisor: &Supervisor) -> Option<&str> {
 
 /// What there is; nothing where no worker looks at the others.
 pub(crate) fn reserve(now: Instant, supervisor: &Supervisor) -> Option<Reserve> {
-    let lease = supervisor.lease_report()?;
+    let lease = supervisor.members()?;
     let (peers, settings) = (supervisor.peers(), supervisor.settings());
     let mut lacking = Vec::new();
     let mut lacks = |node: &str, what, why: &str| {
@@ -110,20 +110,21 @@ pub(crate) fn reserve(now: Instant, supervisor: &Supervisor) -> Option<Reserve> 
     let words = peers.words(now, settings);
     let is_heard = |node: &String| words.get(node.as_str()).is_some_and(|word| word.silent_for.is_none());
     let unreached = |node: &String| if is_heard(node) { Lack::Answer } else { Lack::Reach };
-    for (node, why) in &lease.missing {
+    let missing: Vec<_> = lease.unreached(settings).collect();
+    for (node, why) in &missing {
         match unreached(node) {
             // Its worker lives, so as a rule its daemon does, too.
             Lack::Answer if why.starts_with(HASTMON_IS_OFF) => lacks(node, Lack::Answer, LISTENS_ELSEWHERE),
             what => lacks(node, what, why),
         }
     }
-    if lease.in_reach < lease.voters {
+    if lease.in_reach() < lease.voters() {
         let is_known = |node: &String| {
             let of = |(known, _): &(String, _)| known == node;
-            node == peers.me() || lease.in_force.iter().any(|known| known.0 == *node) || lease.missing.iter().any(of)
+            node == peers.me() || lease.is_connected(node) || missing.iter().any(of)
         };
         // Where a node that is missing has no name, it may be any of them.
-        let are_named = lease.missing.iter().all(|(node, _)| settings.nodes.contains(node));
+        let are_named = missing.iter().all(|(node, _)| settings.nodes.contains(node));
         let unheard = settings.nodes.iter().filter(|node| are_named && !is_known(node));
         unheard.for_each(|node| {
             let was_heard = words.contains_key(node.as_str()) || peers.fence.silent_for(now, node).is_some();
@@ -131,7 +132,7 @@ pub(crate) fn reserve(now: Instant, supervisor: &Supervisor) -> Option<Reserve> 
             lacks(node, Lack::Reach, why);
         });
     }
-    for (node, _) in lease.in_force.iter().filter(|(node, _)| !words.contains_key(node.as_str())) {
+    for (node, _) in lease.answers().filter(|(node, _)| !words.contains_key(node)) {
         peers.why_turned_away(node).into_iter().for_each(|why| lacks(node, Lack::Call, why));
     }
     let differ = words.keys().filter(|node| supervisor.has_another_secret(node));
@@ -139,13 +140,14 @@ pub(crate) fn reserve(now: Instant, supervisor: &Supervisor) -> Option<Reserve> 
     // Votes that are kept on purpose lack nothing.
     let is_meant = supervisor.is_paused() || keeps_votes(settings);
     let holder = peers.bound(now).filter(|_| is_meant).map(|bound| Refusal::kept_for(bound.holder));
-    let is_lacking = |why: &&str| holder.as_deref() != Some(*why);
-    let own_vote = peers.why_no_vote(now, true).filter(|why| is_lacking(&why.as_str()));
-    let others = lease.unfit.iter().filter_map(|(node, unfit)| Some((node.as_str(), unfit.vote.as_deref()?)));
-    let others = others.filter(|(_, why)| is_lacking(why));
-    others.chain(own_vote.as_deref().map(|why| (peers.me(), why))).for_each(|(node, why)| lacks(node, Lack::Vote, why));
+    let votes =
+        lease.unfit().map(|(node, unfit)| (node, unfit.vote)).chain([(peers.me(), peers.why_no_vote(now, true))]);
+    for (node, why) in votes.filter(|(_, why)| *why != holder) {
+        why.iter().for_each(|why| lacks(node, Lack::Vote, why));
+    }
 
-    let (mut successors, mut idle) = (0, lease.idle.iter().map(String::as_str).collect::<BTreeSet<_>>());
+    let idle = lease.answers().filter(|(_, heard)| heard.role == Role::Init).map(|(node, _)| node);
+    let (mut successors, mut idle) = (0, idle.collect::<BTreeSet<_>>());
     match standby::standby(now, supervisor) {
         Some(Standby::Takes(_) | Standby::Fences(..)) => successors += 1,
         Some(Standby::Cannot(why) | Standby::LacksVotes(why) | Standby::NotReady(why) | Standby::Waits(_, why)) => {

@@ -61,13 +61,13 @@ impl Difference {
 pub(crate) fn detail(now: Instant, supervisor: &Supervisor, no_turn: Option<String>) -> Detail {
     let settings = supervisor.settings();
     let peers = supervisor.peers();
-    let report = supervisor.report();
+
     let runs_on = if supervisor.runs_here() { Some(peers.me()) } else { peers.runs_on_now(now, settings) };
     let mut detail = Detail {
         node: peers.me().to_string(),
         runs_on: runs_on.map(ToString::to_string),
-        lateness: report.and_then(|report| report.lateness),
-        ended: report.map(|report| report.ended).filter(|times| *times > 0),
+        lateness: supervisor.lateness(now),
+        ended: supervisor.tenure().and_then(|tenure| tenure.ended_often()),
         ..Detail::default()
     };
     if !supervisor.is_legacy() {
@@ -101,8 +101,8 @@ pub(crate) fn add_hardware_watchdog(detail: &mut Detail, armed: Option<&Result<D
 
 /// What is wrong around the resource though it runs: here, or on another node, as that one says.
 fn around(now: Instant, supervisor: &Supervisor) -> Vec<String> {
-    let lease = supervisor.lease_report();
-    let others = lease.into_iter().flat_map(|lease| &lease.unfit);
+    let lease = supervisor.members();
+    let others = lease.into_iter().flat_map(|lease| lease.unfit());
     let others = others.filter_map(|(node, unfit)| Some(format!("on {node}: {}", unfit.trouble.as_ref()?)));
     supervisor.troubles_of_parts(now).map(ToString::to_string).chain(others).collect()
 }
@@ -112,12 +112,13 @@ fn around(now: Instant, supervisor: &Supervisor) -> Vec<String> {
 fn nodes(now: Instant, supervisor: &Supervisor) -> Vec<NodeDetail> {
     let (settings, peers) = (supervisor.settings(), supervisor.peers());
     let words = peers.words(now, settings);
-    let lease = supervisor.lease_report();
-    let is_idle = |name: &String| lease.is_some_and(|lease| lease.idle.contains(name));
+    let lease = supervisor.members();
+    let is_idle =
+        |name: &String| lease.and_then(|lease| lease.heard_of(name)).is_some_and(|heard| heard.role == Role::Init);
     let of = |name: &String| {
         let node = NodeDetail { node: name.clone(), ..NodeDetail::default() };
         if name == peers.me() {
-            let state = supervisor.report().map(|report| report.state);
+            let state = supervisor.state();
             return NodeDetail { role: Some(supervisor.role()), state, priority: Some(settings.priority), ..node };
         }
         let Some(word) = words.get(name.as_str()) else {
@@ -140,29 +141,29 @@ fn nodes(now: Instant, supervisor: &Supervisor) -> Vec<NodeDetail> {
 
 fn add_lease(detail: &mut Detail, now: Instant, supervisor: &Supervisor) {
     let settings = supervisor.settings();
-    let lease = supervisor.lease_report();
-    let held = lease.filter(|lease| supervisor.role() == Role::Primary && lease.epoch.is_some());
+    let lease = supervisor.members();
+    let held = lease.filter(|lease| supervisor.role() == Role::Primary && lease.epoch().is_some());
     let voters = Voters::of(settings);
     let count = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
     let known = supervisor.peers().voter().map_or(0, Voter::highest);
-    detail.epoch = held.and_then(|lease| lease.epoch).unwrap_or(known);
-    detail.is_forced = held.is_some_and(|lease| lease.is_forced);
+    detail.epoch = held.and_then(|lease| lease.epoch()).unwrap_or(known);
+    detail.is_forced = held.is_some_and(|lease| lease.is_forced());
     detail.protection = match (detail.is_forced, &settings.fence) {
         // Nobody was asked: another node may have the lease.
         (true, _) => Protection::None,
         (false, Some(_)) => Protection::LeaseAndFencing,
         (false, None) => Protection::Lease,
     };
-    let until = held.and_then(|lease| lease.until).filter(|until| now < *until);
+    let until = held.and(supervisor.held_until()).filter(|until| now < *until);
     detail.is_kept = until == Some(FOR_EVER);
     detail.lease_left = until.filter(|until| *until != FOR_EVER).map(|until| until.since(now));
-    detail.votes = lease.map(|lease| lease.votes);
+    detail.votes = lease.map(|lease| lease.votes());
     let kept = supervisor.kept_for().map(|(node, votes)| (node.to_string(), votes));
     detail.kept = kept.filter(|(_, votes)| *votes > 0 || supervisor.is_paused());
     let pause = supervisor.pause_told(now);
     detail.pause = pause.paused.map(|paused| (pause.node, paused));
-    detail.in_reach = lease.map(|lease| lease.in_reach);
-    detail.voters = lease.map_or(count(voters.len()), |lease| lease.voters);
+    detail.in_reach = lease.map(|lease| lease.in_reach());
+    detail.voters = lease.map_or(count(voters.len()), |lease| lease.voters());
     detail.needed = count(voters.majority());
     let bound = supervisor.peers().bound(now);
     detail.bound = bound.map(|bound| (bound.holder.to_string(), bound.left));
@@ -170,7 +171,7 @@ fn add_lease(detail: &mut Detail, now: Instant, supervisor: &Supervisor) {
     detail.is_bound_old = bound.is_some_and(|bound| supervisor.peers().is_from_before(&bound));
     detail.renames_first = supervisor.renames_first(now).map(ToString::to_string);
     detail.no_votes = supervisor.peers().no_votes().map(ToString::to_string);
-    detail.waits = lease.and_then(|lease| lease.waits.clone());
+    detail.waits = supervisor.tenure().and_then(|tenure| tenure.waits(now));
     if let Some(reserve) = reserve(now, supervisor) {
         detail.may_fail = Some(reserve.may_fail);
         detail.lacking = reserve.lacking.iter().map(|lacking| (lacking.node.clone(), lacking.in_words())).collect();
@@ -188,7 +189,7 @@ fn add_lease(detail: &mut Detail, now: Instant, supervisor: &Supervisor) {
 
 /// A watchdog has heard within the last heartbeat that some primary runs it.
 fn is_watched(supervisor: &Supervisor) -> bool {
-    supervisor.role() == Role::Watchdog && supervisor.report().is_some_and(|report| report.state == State::Run)
+    supervisor.role() == Role::Watchdog && supervisor.state() == Some(State::Run)
 }
 
 /// Where nobody runs it, the nodes on which its start has failed, each with what was said there: that has to be mended first.
@@ -198,8 +199,8 @@ pub(crate) fn failed_starts(now: Instant, supervisor: &Supervisor, detail: &Deta
     }
     let here = supervisor.failures(now).filter(|failure| failure.hook == Hook::Start);
     let here = here.map(|failure| format!("on {}: {}", detail.node, failure.with_last_line()));
-    let lease = supervisor.lease_report();
-    let others = lease.into_iter().flat_map(|lease| &lease.unfit);
+    let lease = supervisor.members();
+    let others = lease.into_iter().flat_map(|lease| lease.unfit());
     let others = others.filter_map(|(node, unfit)| {
         let said = unfit.takeover.as_ref()?.strip_prefix(STARTS_HAVE_FAILED)?;
         let said = said.strip_prefix(" (").and_then(|said| said.strip_suffix(')')).unwrap_or("its start has failed");
@@ -247,7 +248,7 @@ fn troubles(now: Instant, supervisor: &Supervisor, detail: &Detail, whereabouts:
     if role == Role::Init {
         return paused.into_iter().chain(troubles).collect();
     }
-    let state = supervisor.report().map(|report| report.state);
+    let state = supervisor.state();
     let mut add = |is_grave: bool, text: String| troubles.push(Trouble { is_grave, text });
     let failed_starts = failed_starts(now, supervisor, detail);
     failed_starts.iter().for_each(|failed| add(true, failed.clone()));

@@ -52,9 +52,9 @@ pub(crate) fn whereabouts(now: Instant, supervisor: &Supervisor, detail: &Detail
     if let Some(node) = detail.left_on() {
         return Whereabouts::Left(node.to_string());
     }
-    let lease = supervisor.lease_report();
+    let lease = supervisor.members();
     let bound = detail.bound.as_ref().map(|(holder, _)| holder.as_str());
-    let holders = bound.into_iter().chain(lease.and_then(|lease| lease.others.holder()));
+    let holders = bound.into_iter().chain(lease.and_then(|lease| lease.renewed_by()));
     // One that is heard says itself what it does.
     if let Some(holder) = holders.into_iter().find(|holder| *holder != detail.node && heard(holder).is_none()) {
         return Whereabouts::MayRun(holder.to_string());

@@ -4,7 +4,7 @@ use super::*;
 use crate::config::Address;
 use crate::originals::action::OriginalAction;
 use crate::originals::input::OriginalInput;
-use crate::tenure::Order;
+use crate::testing::orders::Order;
 use crate::testing::worker::{Action, Input};
 use crate::testing::{B, Bench, C, address, ms, resource, s};
 use alloc::boxed::Box;
@@ -31,7 +31,7 @@ fn complaints(bench: &mut Bench) -> Vec<(core::time::Duration, Address)> {
 
 /// Complaints that the main daemon was told of since the last look.
 fn count(bench: &Bench) -> usize {
-    bench.actions.iter().filter(|(_, action)| *action == Action::Tell(Finding::Complained)).count()
+    bench.actions.iter().filter(|(_, action)| matches!(action, Action::Event(Event::Complaining { .. }))).count()
 }
 
 #[test]
@@ -72,10 +72,7 @@ fn it_complains_as_soon_as_all_have_answered_and_to_secondaries_only() {
         bench.polled(B, other);
         bench.polled(C, STANDS_BY);
         assert_eq!(count(&bench), 1);
-        assert_eq!(
-            bench.report.as_ref().unwrap().remotes[1],
-            RemoteReport::Polled(Some(Role::Secondary), State::Stopped)
-        );
+        assert_eq!(bench.tenure().remotes(bench.now)[1], RemoteReport::Polled(Some(Role::Secondary), State::Stopped));
         let actions = bench.actions.clone();
         assert_eq!(complaints(&mut bench), [(s(0), address(C))]);
         assert!(
@@ -216,5 +213,5 @@ fn new_settings_take_effect_at_once_and_answers_of_removed_remotes_are_ignored()
     bench.give(Input::Original(OriginalInput::Polled { link: b, answer: Ok((Role::Primary, State::Run)) }));
     bench.wait(s(1));
     assert_eq!(complaints(&mut bench), [(s(1), address(C))]);
-    assert_eq!(bench.report.unwrap().remotes.len(), 1);
+    assert_eq!(bench.tenure().remotes(bench.now).len(), 1);
 }

@@ -11,7 +11,7 @@ use crate::lease::change::{Change, ONE_BY_ONE};
 use crate::lease::voter::Voter;
 use crate::pair::{is_pair, outgrows_pair};
 use crate::supervisor::context::Context;
-use crate::tenure::report::LeaseReport;
+use crate::tenure::Members;
 use crate::wire::peer::Hello;
 
 /// Why one of two nodes cannot become the only one.
@@ -20,6 +20,11 @@ fn why_not_alone(now: &Voters, new: &Voters, other: &str) -> String {
         "its nodes are {now} and would be {new}, but {other} has not been seen to end, and could go on alone as well. Next: stop hastmon on {other} while \
          it is in reach, and try again. If {other} is gone for good: hastmon(8), the end of \"Changing the nodes\""
     )
+}
+
+/// The nodes in reach, each with the digest of the voters that it has in force.
+fn in_force(members: &Members) -> Vec<(&str, u64)> {
+    members.answers().map(|(node, heard)| (node, heard.in_force)).collect()
 }
 
 impl Peers {
@@ -39,17 +44,16 @@ impl Peers {
     ///
     /// `lease` says what other nodes have in force. What they have configured alone does not count: as long as their vote is bound, they go by the voters
     /// of before.
-    pub(crate) fn why_not_change(&self, new: &Voters, lease: Option<&LeaseReport>) -> Option<String> {
+    pub(crate) fn why_not_change(&self, new: &Voters, lease: Option<&Members>) -> Option<String> {
         let now = self.voters_before(new)?;
         if let Some(other) = (Change { now, new }).left_out_of_two() {
-            let is_off =
-                self.is_off(other, now) && lease.is_some_and(|lease| lease.stands_for.as_deref() == Some(other));
+            let is_off = self.is_off(other, now) && lease.is_some_and(|lease| lease.stands_for() == Some(other));
             return (!is_off).then(|| why_not_alone(now, new, other));
         }
         if let Some(why) = (Change { now, new }).why_not_while_kept(self.kept_for()) {
             return Some(why);
         }
-        let in_force = lease.map_or(&[][..], |lease| &lease.in_force);
+        let in_force = &lease.map_or_else(Vec::new, in_force);
         if let Some(why) = self.why_no_majority_then(now, new, in_force) {
             return Some(why);
         }
@@ -87,22 +91,22 @@ impl Peers {
 
     /// Whether a node is known to have these voters in force, or the next ones: who has those has seen a majority with the present ones, or has none
     /// older. Whoever comes late follows.
-    fn is_known(&self, node: &str, (now, new): (&Voters, &Voters), in_force: &[(String, u64)]) -> bool {
+    fn is_known(&self, node: &str, (now, new): (&Voters, &Voters), in_force: &[(&str, u64)]) -> bool {
         self.all_in_force(in_force).any(|known| known == (node, now.digest()) || known == (node, new.digest()))
     }
 
     /// What is in force on other nodes, and on this one.
-    fn all_in_force<'a>(&'a self, elsewhere: &'a [(String, u64)]) -> impl Iterator<Item = (&'a str, u64)> {
+    fn all_in_force<'a>(&'a self, elsewhere: &'a [(&str, u64)]) -> impl Iterator<Item = (&'a str, u64)> {
         let here = (self.me.as_str(), self.voter.as_ref().map_or(0, Voter::in_force));
-        elsewhere.iter().map(|(node, voters)| (node.as_str(), *voters)).chain([here])
+        elsewhere.iter().copied().chain([here])
     }
 
     /// What an administrator does about nodes that have not been seen with the present voters.
-    fn before_a_change(&self, now: &Voters, new: &Voters, in_force: &[(String, u64)]) -> String {
+    fn before_a_change(&self, now: &Voters, new: &Voters, in_force: &[(&str, u64)]) -> String {
         let unknown: Vec<&str> = now.iter().filter(|node| !self.is_known(node, (now, new), in_force)).collect();
         // It has read that file, or the next one, and takes it into force when its vote is free.
         let has_file = |node: &str| self.has_file(node, now) || self.has_file(node, new);
-        let is_there = |node: &str| has_file(node) || in_force.iter().any(|(known, _)| known == node);
+        let is_there = |node: &str| has_file(node) || in_force.iter().any(|(known, _)| *known == node);
         let names = |is: &dyn Fn(&str) -> bool| unknown.iter().copied().filter(|node| is(node)).collect::<Vec<_>>();
         let (behind, away) = (names(&|node| is_there(node) && !has_file(node)), names(&|node| !is_there(node)));
         let needed = now.majority();
@@ -122,7 +126,7 @@ impl Peers {
         "wait a few heartbeats, and try again".to_string()
     }
 
-    fn why_not_step(&self, now: &Voters, new: &Voters, in_force: &[(String, u64)]) -> Option<String> {
+    fn why_not_step(&self, now: &Voters, new: &Voters, in_force: &[(&str, u64)]) -> Option<String> {
         if now == new {
             return None;
         }
@@ -140,7 +144,7 @@ impl Peers {
     }
 
     /// Why a node more would leave too few of them: one that is missing now would be missed by more votes.
-    fn why_no_majority_then(&self, now: &Voters, new: &Voters, in_force: &[(String, u64)]) -> Option<String> {
+    fn why_no_majority_then(&self, now: &Voters, new: &Voters, in_force: &[(&str, u64)]) -> Option<String> {
         let (there, away): (Vec<&str>, Vec<&str>) =
             now.iter().partition(|node| self.is_known(node, (now, new), in_force));
         // Where there is no majority now, that is said.
@@ -160,7 +164,7 @@ impl Peers {
 
     /// How many of these voters have them in their files, or in force. One that stands alone with a node in its file has a typing error there, or is the
     /// first to have the new file: the others count on its vote by the voters of before.
-    fn have_file(&self, voters: &Voters, in_force: &[(String, u64)]) -> usize {
+    fn have_file(&self, voters: &Voters, in_force: &[(&str, u64)]) -> usize {
         let has_in_force = |node: &str| self.all_in_force(in_force).any(|known| known == (node, voters.digest()));
         voters.iter().filter(|node| self.has_file(node, voters) || has_in_force(node)).count()
     }
@@ -196,7 +200,7 @@ impl Peers {
     }
 
     /// How many of these voters are known to have them in force.
-    fn in_force_at(&self, voters: &Voters, in_force: &[(String, u64)]) -> usize {
+    fn in_force_at(&self, voters: &Voters, in_force: &[(&str, u64)]) -> usize {
         let has_them = |(node, digest): &(&str, u64)| voters.contains(node) && *digest == voters.digest();
         self.all_in_force(in_force).filter(has_them).count()
     }
@@ -204,11 +208,11 @@ impl Peers {
     /// Whether the voters of the configuration with which this node has started may come into force now, or the next of the steps to them: when a majority of
     /// them has that configuration. Where a majority has them in force already, any other majority has one of those nodes in it: this one may follow at
     /// once.
-    pub(crate) fn mind_voters(&mut self, cx: &mut Context<'_>, settings: &Resource, lease: &LeaseReport) {
-        let in_force = &lease.in_force;
+    pub(crate) fn mind_voters(&mut self, cx: &mut Context<'_>, settings: &Resource, lease: &Members) {
         let Some((voter, goal)) = self.voter.as_ref().and_then(|voter| Some((voter, voter.unproven()?))) else {
             return;
         };
+        let in_force = &in_force(lease);
         let is_in_force = self.in_force_at(goal, in_force) >= goal.majority();
         let next = if is_in_force { goal.clone() } else { voter.voters().step_to(goal) };
         let (have, needed) = (self.have_file(goal, in_force), goal.majority());
@@ -225,7 +229,7 @@ impl Peers {
             && self.why_not_step(voter.voters(), goal, in_force).is_none();
         match (why_not, &mut self.voter) {
             (None, Some(voter)) => {
-                voter.note_epoch(lease.highest);
+                voter.note_epoch(lease.highest());
                 if is_in_force || is_as_a_reload {
                     voter.prove(cx.now);
                 } else {

@@ -4,13 +4,13 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
 use super::member::Member;
-use super::{Candidacy, Members, News, STEP_PARTS};
+use super::{Candidacy, Members, STEP_PARTS};
 use crate::event::Event;
 use crate::hooks::Hook;
 use crate::lease::claim::Outcome;
-use crate::lease::{Grant, Refusal, Verdict};
+use crate::lease::{Refusal, Verdict};
+use crate::tenure::action::Action;
 use crate::tenure::base::Base;
-use crate::tenure::finding::Finding;
 use crate::time::{Duration, Instant};
 use crate::types::Role;
 use crate::wire::peer::Heard;
@@ -121,7 +121,7 @@ impl Members {
         for member in &mut self.list {
             member.beat(now, base, voters, Some(ask.clone()));
         }
-        base.tell(Finding::Ask(ask));
+        base.act(Action::Ask(ask));
     }
 
     /// Gives back what it got, and comes again when there may be more.
@@ -213,10 +213,9 @@ impl Members {
                     self.keep_until = None;
                 }
                 self.forget_refusals();
-                if let (Some(epoch), Some(until)) = (self.claim.epoch(), self.claim.until()) {
+                if let Some(epoch) = self.claim.epoch() {
                     let (votes, of) = (self.claim.votes(now), self.claim.voters().len());
                     base.event(Event::LeaseWon { epoch, votes, of });
-                    self.news.push(News::Won(Grant { epoch, until, terms: self.claim.terms() }));
                 }
             }
             Outcome::New => self.ask_all(now, base, true),

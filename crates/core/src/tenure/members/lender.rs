@@ -5,6 +5,7 @@ use alloc::string::ToString;
 
 use super::Members;
 use crate::guardian::words::{Heritage, Permit};
+use crate::lease::Grant;
 use crate::lease::rules::{Rule, is_off};
 use crate::lease::{FOR_EVER, Terms, Unasked};
 use crate::time::Instant;
@@ -19,6 +20,21 @@ impl Members {
     /// Whether the lease is held here, and runs.
     pub(crate) fn holds(&self, now: Instant) -> bool {
         self.claim.holds(now)
+    }
+
+    /// The lease that was won, whether its time has passed or not.
+    pub(crate) fn grant(&self) -> Option<Grant> {
+        Some(Grant { epoch: self.claim.epoch()?, until: self.claim.until()?, terms: self.claim.terms() })
+    }
+
+    /// The lease is neither held nor being asked for.
+    pub(crate) const fn is_idle(&self) -> bool {
+        self.claim.epoch().is_none() && !self.claim.is_standing()
+    }
+
+    /// The highest epoch heard of.
+    pub(crate) const fn highest(&self) -> u64 {
+        self.claim.highest()
     }
 
     /// How long the lease lasts, and how long its end may take.
@@ -71,9 +87,9 @@ impl Members {
         (self.claim.kept(), self.claim.voters().len())
     }
 
-    /// Of two nodes the other one is away, and this one has its vote.
-    pub(crate) fn is_left_alone(&self) -> bool {
-        self.claim.off().is_some()
+    /// Of two nodes the other one, whose vote counts though it is away: it is off, or keeps its vote for this one.
+    pub(crate) fn stands_for(&self) -> Option<&str> {
+        self.claim.off()
     }
 
     /// Whose votes carry the lease, for the next daemon.

@@ -3,6 +3,7 @@
 use alloc::format;
 use alloc::string::{String, ToString};
 
+use super::member::REFUSED;
 use super::member::{Link, Member};
 use super::{Members, News};
 use crate::event::Event;
@@ -12,8 +13,6 @@ use crate::lease::{FOR_EVER, with_drift};
 use crate::pair::is_fenced_pair;
 use crate::tenure::action::Action;
 use crate::tenure::base::Base;
-use crate::tenure::finding::Finding;
-use crate::tenure::report::REFUSED;
 use crate::tenure::session::SessionEvent;
 use crate::tenure::session::SessionId;
 use crate::tenure::unreached::Unreached;
@@ -138,7 +137,7 @@ impl Members {
         *waits_since = None;
         member.in_touch = member.in_touch.map(|(since, _)| (since, now));
         if let Some(why) = member.why_not_fetched(link, &heard) {
-            base.tell(Finding::HandOverRefused(why));
+            base.act(Action::NoHandOver(why));
         }
         let is_in_vain = is_forced_in_vain(base, &self.claim, &heard);
         self.mind_other_holder(now, base, link, &heard);
@@ -149,9 +148,7 @@ impl Members {
             base.call(Hook::Connect, "connected to a secondary");
         }
         let (verdict, is_asked) = (heard.verdict.clone(), heard.verdict.is_some());
-        if let Some(pause) = heard.pause.as_ref().filter(|pause| pause.is_newer_than(base.flag.pause())) {
-            base.tell(Finding::PauseHeard(pause.clone()));
-        }
+
         let is_kept = heard.bound_kept || heard.bound_for > with_drift(self.claim.wanted().hold());
         let kept_for_us = is_kept && heard.bound.as_deref() == Some(self.claim.me());
         if is_fenced_pair(&base.resource) && self.role == Role::Primary {

@@ -21,6 +21,8 @@ use crate::wire::peer::{Heard, Said};
 /// while a node is missing, and nobody is told that they do not answer.
 const MAX_FRIENDS_CALLED: usize = 64;
 
+/// How the reason begins why a node is missing whose daemon answers, and does not want this connection.
+pub(super) const REFUSED: &str = "refused: ";
 /// Why a node that counts other voters and this one do not vote for each other.
 pub(super) const OTHER_NODES: &str = "its file has other nodes for the resource: put the same file on all nodes, and stop hastmon on one that is no longer in it";
 
@@ -224,16 +226,16 @@ impl Member {
     }
 
     /// Why it is not in reach, as the log has it.
-    pub(super) fn why_missing(&self, resource: &Resource) -> Option<(String, String)> {
+    pub(super) fn why_missing(&self, resource: &Resource) -> Option<(String, &String)> {
         let why = self.unreached.why().filter(|_| !self.is_up() || self.is_outdated)?;
         let node = self.node.as_deref().or_else(|| resource.node_at(&self.address));
         // A friend that is no node is not missed.
-        node.map(str::to_string).or_else(|| (!self.is_friend).then(|| self.address.to_string())).zip(Some(why.clone()))
+        node.map(str::to_string).or_else(|| (!self.is_friend).then(|| self.address.to_string())).zip(Some(why))
     }
 
     /// What it says that keeps it from its part when a primary fails. One of an earlier version tells of a kept vote alone.
     /// `needs`: the digest of the voters by which this node would ask for its vote.
-    pub(super) fn unfit(&self, me: &str, needs: Option<u64>) -> Option<(String, Unfit)> {
+    pub(super) fn unfit(&self, me: &str, needs: Option<u64>) -> Option<(&str, Unfit)> {
         let heard = self.heard.as_ref()?;
         let mut unfit = heard.unfit.clone();
         let holder = heard.bound.as_ref().filter(|holder| heard.bound_kept && *holder != me);
@@ -244,6 +246,6 @@ impl Member {
         if needs.is_some_and(|ours| heard.counts_others_than(ours)) || matches!(refused, Some(Refusal::Voters { .. })) {
             unfit.vote = Some(OTHER_NODES.to_string());
         }
-        (unfit != Unfit::default()).then(|| Some((self.node.clone()?, unfit))).flatten()
+        Some((self.node.as_deref()?, unfit))
     }
 }

@@ -8,7 +8,6 @@ use crate::event::Event;
 use crate::lease::{GivenBack, Refusal, Release};
 use crate::tenure::action::Action;
 use crate::tenure::base::Base;
-use crate::tenure::finding::Finding;
 use crate::tenure::session::SessionId;
 use crate::time::Instant;
 use crate::types::{Role, State};
@@ -74,7 +73,7 @@ impl Members {
             base.event(Event::LeaseReleased { epoch: release.epoch, successor: release.successor.clone() });
         }
         self.tell_all(base, &Said::Release(release.clone()));
-        base.tell(Finding::Release(release));
+        base.act(Action::Release(release));
     }
 
     /// At the end of a tenure. A lease that was won for the next tenure of this node stays.
@@ -97,13 +96,12 @@ impl Members {
     pub(super) fn give_way_to_rival(&self, base: &mut Base) {
         if self.role == Role::Primary && self.runs_nothing(base) {
             // Each would wait for the vote that the other one has kept for itself.
-            base.tell(Finding::Release(Release::of_all(self.claim.me(), self.claim.highest())));
+            base.act(Action::Release(Release::of_all(self.claim.me(), self.claim.highest())));
         }
     }
 
     /// Whether nothing runs here and no votes are asked for.
     pub(super) fn runs_nothing(&self, base: &Base) -> bool {
-        let is_idle = self.claim.epoch().is_none() && !self.claim.is_standing();
-        is_idle && !base.is_paused() && base.state == State::Stopped
+        self.is_idle() && !base.is_paused() && base.state == State::Stopped
     }
 }

@@ -1,8 +1,9 @@
 use super::*;
 use crate::event::Event;
 use crate::hooks::Exit;
-use crate::tenure::{Farewell, Order, SessionEvent, SessionId};
+use crate::tenure::{Farewell, SessionEvent, SessionId};
 use crate::testing::lease::{Cluster, lease_config};
+use crate::testing::orders::Order;
 use crate::testing::worker::{Action, Input};
 use crate::testing::{START, Script, ms, s};
 use crate::time::Duration;
@@ -52,7 +53,7 @@ fn standing(here: &str, inside: &str, up: &[&str], prepare: impl Fn(&mut Cluster
 }
 
 fn is_release(action: &Action) -> bool {
-    matches!(action, Action::Tell(Finding::Release(_)))
+    matches!(action, Action::Release(_))
 }
 
 fn fences(cluster: &Cluster) -> usize {
@@ -145,7 +146,7 @@ fn two_remotes_that_say_they_are_one_node_are_one() {
             .iter()
             .any(|event| matches!(event, Event::Unreachable { why, .. } if why.contains("as another remote does")))
     );
-    assert_eq!(cluster.lease().in_reach, 2);
+    assert_eq!(cluster.lease().in_reach(), 2);
     assert_eq!(cluster.peers[0].link, Some(other));
 }
 
@@ -156,7 +157,7 @@ fn a_node_that_is_none_of_the_resource_or_this_one_is_refused() {
         cluster.peer("c").is_up = true;
         cluster.peer("c").node = name.to_string();
         cluster.wait(s(2));
-        assert_eq!(cluster.lease().in_reach, 1);
+        assert_eq!(cluster.lease().in_reach(), 1);
         let told =
             |event: &&Event| matches!(event, Event::Unreachable { why, .. } if why.contains("it says that it is"));
         assert_eq!(cluster.told().iter().filter(told).count(), 1, "said once");
@@ -170,9 +171,9 @@ fn an_answer_to_a_beat_that_was_never_sent_ends_the_connection() {
     let heard = cluster.peer("b").answer(u64::MAX, None);
     cluster.give(Input::Link(link, SessionEvent::Heard(Box::new(heard))));
     assert_eq!(cluster.count(|action| *action == Action::Disconnect(link)), 1);
-    assert_eq!(cluster.lease().in_reach, 1);
+    assert_eq!(cluster.lease().in_reach(), 1);
     cluster.wait(s(1));
-    assert_eq!(cluster.lease().in_reach, 2, "it is called again");
+    assert_eq!(cluster.lease().in_reach(), 2, "it is called again");
 }
 
 #[test]
@@ -199,7 +200,7 @@ fn a_friend_that_is_no_node_is_called_only_while_a_node_is_missing_and_silently(
     let called = |action: &Action| matches!(action, Action::Connect(_, address) if address.text.contains("10.0.0.9"));
     assert!((1..=2).contains(&cluster.count(called)), "{}", cluster.count(called));
     assert!(!cluster.told().iter().any(|event| matches!(event, Event::Unreachable { .. })), "{:?}", cluster.told());
-    assert_eq!(cluster.bench.report.as_ref().unwrap().remotes.len(), 2);
+    assert_eq!(cluster.bench.tenure().remotes(cluster.bench.now).len(), 2);
 }
 
 #[test]
@@ -227,16 +228,16 @@ fn one_of_two_others_is_enough_to_hold() {
     cluster.peer("b").is_mute = true;
     cluster.wait(s(20));
     assert_eq!(cluster.bench.farewell, None);
-    assert_eq!((cluster.lease().votes, cluster.bench.state()), (2, State::Run));
+    assert_eq!((cluster.lease().votes(), cluster.bench.state()), (2, State::Run));
 }
 
 #[test]
 fn the_end_of_a_primary_gives_the_lease_to_its_successor() {
     let mut cluster = holder();
     cluster.take();
-    cluster.order(Order::End { reason: "over".to_string(), hurry: true, successor: Some("b".to_string()) });
+    cluster.order(Order::End { reason: "over".to_string(), successor: Some("b".to_string()) });
     let release = cluster.log.iter().find_map(|(_, action)| match action {
-        Action::Tell(Finding::Release(release)) => Some(release.clone()),
+        Action::Release(release) => Some(release.clone()),
         _ => None,
     });
     let release = release.unwrap();
@@ -318,7 +319,7 @@ fn a_primary_that_wakes_after_its_time_has_its_whole_budget_to_stop() {
 #[test]
 fn a_secondary_that_is_served_does_not_stand_and_gives_back_what_it_got() {
     let mut cluster = standing("", "", &["b", "c"], |_| {});
-    assert_eq!(cluster.count(|action| matches!(action, Action::Tell(Finding::Won(_)))), 1);
+    assert_eq!(cluster.count(|action| matches!(action, Action::Event(Event::LeaseWon { .. }))), 1);
     cluster.take();
     cluster.order(Order::ServedBy(Some("tcp4://10.0.0.2".to_string())));
     assert_eq!(cluster.count(is_release), 1);
@@ -341,7 +342,7 @@ fn a_secondary_that_is_told_to_stand_down_gives_back_what_it_got_and_the_script_
 fn a_secondary_that_has_won_keeps_the_lease_for_the_next_worker() {
     let mut cluster = standing("", "", &["b", "c"], |_| {});
     cluster.take();
-    cluster.order(Order::End { reason: "takes over".to_string(), hurry: true, successor: Some("a".to_string()) });
+    cluster.order(Order::End { reason: "takes over".to_string(), successor: Some("a".to_string()) });
     assert_eq!(cluster.count(is_release), 0);
     assert!(cluster.bench.farewell.is_some());
 }
@@ -349,14 +350,14 @@ fn a_secondary_that_has_won_keeps_the_lease_for_the_next_worker() {
 #[test]
 fn what_a_secondary_has_won_and_nobody_renews_is_given_back_when_it_ends() {
     let mut cluster = standing("", "", &["b", "c"], |_| {});
-    assert_eq!(cluster.count(|action| matches!(action, Action::Tell(Finding::Won(_)))), 1);
+    assert_eq!(cluster.count(|action| matches!(action, Action::Event(Event::LeaseWon { .. }))), 1);
     cluster.take();
     cluster.peer("b").is_mute = true;
     cluster.peer("c").is_mute = true;
     cluster.wait(ms(2_999));
     assert_eq!(cluster.count(is_release), 0);
     cluster.wait(s(2));
-    assert_eq!((cluster.count(is_release), cluster.lease().epoch), (1, None));
+    assert_eq!((cluster.count(is_release), cluster.lease().epoch()), (1, None));
 }
 
 #[test]
@@ -367,7 +368,7 @@ fn a_primary_that_begins_after_the_end_of_what_was_won_for_it_asks_again() {
     assert_eq!(cluster.asked(Kind::Vote).first().map(|(_, ask)| ask.epoch), Some(6));
     let mut cluster = Cluster::granted(s(2), &["b", "c"]);
     cluster.wait(s(2));
-    assert_eq!((cluster.lease().epoch, cluster.bench.state()), (Some(5), State::Run));
+    assert_eq!((cluster.lease().epoch(), cluster.bench.state()), (Some(5), State::Run));
 }
 
 #[test]
@@ -383,7 +384,7 @@ fn a_new_address_that_does_not_answer_costs_no_connection() {
     cluster.order(Order::Reconfigure(Box::new(new)));
     cluster.wait(s(30));
     assert_eq!((cluster.bench.state(), cluster.bench.farewell.clone()), (State::Run, None));
-    assert_eq!(cluster.lease().votes, 3);
+    assert_eq!(cluster.lease().votes(), 3);
 }
 
 #[test]
@@ -464,7 +465,7 @@ fn every_input_in_every_stage_of_every_role_has_a_defined_result() {
         },
         |cluster| {
             cluster.bench.script = None;
-            cluster.order(Order::End { reason: String::new(), hurry: false, successor: None });
+            cluster.order(Order::End { reason: String::new(), successor: None });
         },
     ];
     for role in Role::ALL {
@@ -524,7 +525,7 @@ fn some_input(number: usize, link: SessionId, cluster: &Cluster) -> Option<Input
         Order::Bridge,
         Order::Fenced { node: "b".to_string(), epoch: u64::MAX },
         Order::Leave { reason: String::new(), goes_on: false },
-        Order::End { reason: String::new(), hurry: true, successor: Some("x".to_string()) },
+        Order::End { reason: String::new(), successor: Some("x".to_string()) },
     ];
     let link_event = [
         SessionEvent::Up,
@@ -573,7 +574,7 @@ fn a_candidate_gives_back_no_votes_while_what_an_earlier_worker_has_left_still_r
     let stop =
         cluster.log.iter().position(|(_, action)| matches!(action, Action::RunHook(call) if call.hook == Hook::Stop));
     let given = cluster.log.iter().position(|(_, action)| match action {
-        Action::Tell(Finding::Release(release)) => release.was_held,
+        Action::Release(release) => release.was_held,
         _ => false,
     });
     assert!(stop.is_some() && given > stop, "{stop:?} {given:?}");
@@ -614,11 +615,17 @@ fn a_new_key_costs_no_connection_before_the_others_have_it_too() {
     let of = |is: fn(&Event) -> bool| told.iter().filter(|event| is(event)).count();
     assert_eq!(of(|event| matches!(event, Event::Disconnected { .. })), 0);
     assert_eq!(of(|event| matches!(event, Event::Unreachable { .. })), 2, "once for each");
-    assert_eq!((cluster.lease().votes, cluster.lease().missing.len()), (3, 2));
+    assert_eq!(
+        (cluster.lease().votes(), cluster.lease().unreached(&cluster.bench.tenure().base.resource).count()),
+        (3, 2)
+    );
     cluster.peers.iter_mut().for_each(|peer| peer.is_up = true);
     cluster.take();
     cluster.wait(s(30));
-    assert_eq!((cluster.lease().votes, cluster.lease().missing.len()), (3, 0));
+    assert_eq!(
+        (cluster.lease().votes(), cluster.lease().unreached(&cluster.bench.tenure().base.resource).count()),
+        (3, 0)
+    );
     assert_eq!(cluster.count(|action| matches!(action, Action::Connect(..))), 2);
     assert_eq!(cluster.count(|action| matches!(action, Action::Disconnect(_))), 2, "those of before");
     assert_eq!(cluster.bench.farewell, None);

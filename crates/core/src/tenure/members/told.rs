@@ -1,16 +1,15 @@
 //! What is told of the other nodes, and of the way to the lease.
 
 use alloc::format;
-use alloc::string::{String, ToString};
+use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::Members;
 use super::member::{Link, Member, OTHER_NODES};
-use crate::fence::Testimony;
 use crate::fitness::Unfit;
 use crate::lease::Refusal;
 use crate::tenure::base::Base;
-use crate::tenure::report::{LeaseReport, RemoteReport};
+use crate::tenure::session::RemoteReport;
 use crate::time::{Duration, Instant};
 use crate::types::{Role, State};
 use crate::wire::peer::Heard;
@@ -20,59 +19,6 @@ impl Members {
     pub(super) fn told_why(&self, now: Option<Instant>) -> Vec<String> {
         let told = |why: &Refusal, heard: Instant| why.after(now.map_or(Duration::MAX, |now| now.since(heard)));
         self.refusals.iter().map(|(node, (why, heard))| format!("{node}: {}", told(why, *heard))).collect()
-    }
-
-    pub(crate) fn report(&self, now: Instant, base: &Base) -> LeaseReport {
-        let count = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
-        let is_forced = self.claim.is_forced();
-        let needs = (self.role == Role::Secondary).then(|| self.claim.voters().digest());
-        LeaseReport {
-            epoch: self.claim.epoch(),
-            until: self.claim.until().filter(|_| !is_forced),
-            is_asking: self.claim.is_standing(),
-            is_forced,
-            in_reach: count(self.reachable()),
-            votes: count(self.claim.votes(now)),
-            voters: count(self.claim.voters().len()),
-            turn_awaited: self
-                .list
-                .iter()
-                .any(|member| member.heard.as_ref().is_some_and(|heard| heard.waits_for_turn)),
-            waits: self.wants_lease().then(|| self.why_no_lease(Some(now))),
-            not_ready: base.not_ready.clone().filter(|_| self.role == Role::Secondary),
-            stands_for: self.claim.off().map(ToString::to_string),
-            highest: self.claim.highest(),
-            in_force: self.in_force(),
-            counts: self.counts.clone(),
-            runs_until: self.lease_ends().filter(|_| !is_forced),
-            promised: self.permit().map(|permit| permit.budget),
-            kept: count(self.claim.kept()),
-            pause: base.flag.pause().version,
-            know: self.know(base),
-            others: self.testimony(now, base),
-            unfit: self.list.iter().filter_map(|member| member.unfit(self.claim.me(), needs)).collect(),
-            missing: self.list.iter().filter_map(|member| member.why_missing(&base.resource)).collect(),
-            idle: self
-                .list
-                .iter()
-                .filter(|member| member.role() == Some(Role::Init))
-                .filter_map(|member| member.node.clone())
-                .collect(),
-        }
-    }
-
-    /// Who knows of the pause that is known here.
-    pub(super) fn know(&self, base: &Base) -> Vec<String> {
-        let knows = |member: &&Member| {
-            let pause = member.heard.as_ref().and_then(|heard| heard.pause.as_ref());
-            pause.is_some_and(|pause| pause.is(base.flag.pause()))
-        };
-        self.list.iter().filter(knows).filter_map(|member| member.node.clone()).collect()
-    }
-
-    fn in_force(&self) -> Vec<(String, u64)> {
-        let of = |member: &Member| Some((member.node.clone()?, member.heard.as_ref()?.in_force));
-        self.list.iter().filter_map(of).collect()
     }
 
     /// What keeps this node from the lease, in words.
@@ -109,10 +55,6 @@ impl Members {
 
     fn named(&self, node: &str) -> Option<&Member> {
         self.list.iter().find(|member| member.node.as_deref() == Some(node))
-    }
-
-    fn heard_of(&self, node: &str) -> Option<&Heard> {
-        self.named(node)?.heard.as_ref()
     }
 
     /// Whether a node has answered over the connection that is in use.
@@ -180,11 +122,6 @@ impl Members {
             Some((!is_ready, heard.unfit.takeover.is_some(), heard.priority, node))
         });
         rated.min().map(|(.., node)| node)
-    }
-
-    /// What the supervisor must know of the others, to decide whether one is to be fenced.
-    fn testimony(&self, now: Instant, base: &Base) -> Testimony {
-        Testimony::of(now, &base.resource, self.claim.voters().digest(), self.list.iter().filter_map(Member::witness))
     }
 
     pub(crate) fn remotes(&self, now: Instant, base: &Base) -> Vec<RemoteReport> {

@@ -47,7 +47,7 @@ fn a_primary_that_runs_it_by_the_word_of_an_operator_is_waited_for_without_end()
 fn what_a_failed_start_has_left_is_stopped_when_another_node_runs_it() {
     let mut cluster = Cluster::new(Role::Primary, &[], "", "");
     cluster.bench.script.as_mut().unwrap().start_works = false;
-    cluster.order(crate::tenure::Order::Force);
+    cluster.order(crate::testing::orders::Order::Force);
     cluster.wait(s(3));
     let calls = |cluster: &Cluster, hook: Hook| {
         cluster.count(|action| matches!(action, Action::RunHook(call) if call.hook == hook))
@@ -107,15 +107,15 @@ fn where_no_other_node_can_have_it_a_resource_that_ends_again_and_again_is_told_
             },
             "{times}"
         );
-        let ended = cluster.bench.report.as_ref().unwrap().ended;
+        let ended = cluster.bench.tenure().ended_often().unwrap_or(0);
         assert_eq!(ended, if times < 5 { 0 } else { times.min(15) });
-        let failures = cluster.bench.report.as_ref().unwrap().failures.len();
+        let failures = cluster.bench.tenure().failures().count();
         assert_eq!(failures, usize::from(times >= 5), "with what it said last");
     }
     // It stays up from now on.
     cluster.wait(s(120));
-    let report = cluster.bench.report.as_ref().unwrap();
-    assert_eq!((report.ended, report.failures.len()), (0, 0));
+    let report = cluster.bench.tenure();
+    assert_eq!((report.ended_often().unwrap_or(0), report.failures().count()), (0, 0));
 }
 
 #[test]

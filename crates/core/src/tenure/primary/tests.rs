@@ -3,7 +3,8 @@
 use super::*;
 use crate::hooks::Exit;
 use crate::originals::action::OriginalAction;
-use crate::tenure::{Assignment, Farewell, Order};
+use crate::tenure::{Assignment, Farewell};
+use crate::testing::orders::Order;
 use crate::testing::worker::{Action, Input};
 use crate::testing::{B, Bench, C, Script, WATCHDOG, address, assignment, ms, resource, s};
 use crate::types::Role;
@@ -152,12 +153,12 @@ fn a_slow_start_counts_one_attempt_however_many_heartbeats_pass() {
     bench.ends(Hook::Status, 1);
     bench.wait(s(59));
     assert_eq!(bench.hooks(), [(s(0), Hook::Status), (s(0), Hook::Start)]);
-    let report = bench.report.clone().unwrap();
-    assert_eq!((report.state, report.attempts), (State::Starting, 1));
+    let report = bench.tenure();
+    assert_eq!((report.state(), report.attempts()), (State::Starting, 1));
     bench.ends(Hook::Start, 0);
     bench.ends(Hook::Status, 0);
-    let report = bench.report.clone().unwrap();
-    assert_eq!((report.state, report.attempts), (State::Run, 0));
+    let report = bench.tenure();
+    assert_eq!((report.state(), report.attempts()), (State::Run, 0));
 }
 
 #[test]
@@ -171,7 +172,7 @@ fn the_check_right_after_a_start_counts_no_attempt() {
     bench.wait(s(1));
     bench.ends(Hook::Status, 1);
     assert_eq!(bench.runs(), Some(Hook::Start));
-    assert_eq!(bench.report.unwrap().attempts, 2);
+    assert_eq!(bench.tenure().attempts(), 2);
 }
 
 #[test]
@@ -189,7 +190,7 @@ fn a_start_that_outlives_its_limit_is_a_failed_attempt_and_status_decides() {
     assert!(bench.take().iter().any(|action| matches!(action, Action::TerminateHook(_))));
     bench.is_signalled(15);
     bench.ends(Hook::Status, 0);
-    assert_eq!((bench.state(), bench.report.unwrap().attempts), (State::Run, 0));
+    assert_eq!((bench.state(), bench.tenure().attempts()), (State::Run, 0));
 }
 
 #[test]
@@ -197,7 +198,7 @@ fn after_its_attempts_it_stops_and_only_then_gives_up() {
     let mut bench = Bench::new(Role::Primary, "attempts 2 remote none friendless");
     for attempt in 1..=2 {
         bench.ends(Hook::Status, 1);
-        assert_eq!(bench.report.as_ref().unwrap().attempts, attempt);
+        assert_eq!(bench.tenure().attempts(), attempt);
         bench.ends(Hook::Start, 1);
         bench.ends(Hook::Status, 1);
         bench.wait(s(1));
@@ -215,7 +216,7 @@ fn a_resource_that_runs_again_resets_the_count() {
     for _ in 0..10 {
         bench.script.as_mut().unwrap().runs = false;
         bench.wait(s(2));
-        assert_eq!((bench.state(), bench.report.as_ref().unwrap().attempts), (State::Run, 0));
+        assert_eq!((bench.state(), bench.tenure().attempts()), (State::Run, 0));
     }
     assert_eq!(bench.calls(Hook::Start), 11);
 }

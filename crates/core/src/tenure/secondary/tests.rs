@@ -3,9 +3,9 @@
 use super::*;
 use crate::originals::action::OriginalAction;
 use crate::originals::input::OriginalInput;
+use crate::tenure::Assignment;
 use crate::tenure::SessionId;
-use crate::tenure::finding::Finding;
-use crate::tenure::{Assignment, Order};
+use crate::testing::orders::Order;
 use crate::testing::worker::{Action, Input};
 use crate::testing::{B, Bench, Script, assignment, ms, resource, s};
 use crate::time::Duration;
@@ -26,12 +26,8 @@ fn answers(bench: &mut Bench) -> Vec<(u64, State)> {
     bench.take().into_iter().filter_map(answer).collect()
 }
 
-/// Besides its reports, of which there is one at every heartbeat, even when nothing has changed.
-fn without_reports(bench: &Bench, count: usize) -> Vec<(Duration, Action)> {
-    let is_report = |action: &Action| matches!(action, Action::Tell(Finding::Report(_)));
-    let (reports, others): (Vec<_>, Vec<_>) = bench.actions.iter().cloned().partition(|(_, action)| is_report(action));
-    assert_eq!(reports.len(), count);
-    others.into_iter().filter(|(_, action)| !matches!(action, Action::Watch { .. })).collect()
+fn without_watch(bench: &Bench) -> Vec<(Duration, Action)> {
+    bench.actions.iter().filter(|(_, action)| !matches!(action, Action::Watch { .. })).cloned().collect()
 }
 
 #[test]
@@ -64,7 +60,7 @@ fn a_stopped_resource_is_checked_once_in_a_heartbeat_and_nothing_is_told() {
     let mut bench = secondary(&Script::GOOD);
     bench.take();
     bench.wait(s(10));
-    assert_eq!(without_reports(&bench, 10).len(), 10);
+    assert_eq!(without_watch(&bench).len(), 10);
     assert_eq!(bench.calls(Hook::Status), 10);
 }
 
@@ -125,7 +121,7 @@ fn a_script_that_never_says_stopped_neither_flaps_nor_alarms() {
     assert_eq!(bench.state(), State::Unknown);
     bench.take();
     bench.wait(s(10));
-    let mut actions = without_reports(&bench, 10);
+    let mut actions = without_watch(&bench);
     actions.retain(|(_, action)| !matches!(action, Action::Event(Event::HookEnded { hook: Hook::Stop, .. })));
     assert_eq!(actions.len(), 30, "only status, stop, status at each heartbeat: {actions:?}");
     assert_eq!(bench.calls(Hook::Stop), 10);
@@ -166,11 +162,11 @@ fn the_script_is_told_of_a_primary_that_connects_and_of_its_loss() {
     let mut bench = secondary(&Script::GOOD);
     bench.take();
     bench.primary_connects(1);
-    assert_eq!(bench.report.as_ref().unwrap().remotes[0], RemoteReport::Connected(true));
+    assert_eq!(bench.tenure().remotes(bench.now)[0], RemoteReport::Connected(true));
     assert_eq!(bench.calls(Hook::Connect), 1);
     bench.give(Input::Original(OriginalInput::PrimaryLost { link: SessionId(1), why: "closed".to_string() }));
-    assert_eq!(bench.report.as_ref().unwrap().remotes[0], RemoteReport::Connected(false));
-    assert!(bench.actions.iter().any(|(_, action)| *action == Action::Tell(Finding::PrimaryGone(SessionId(1)))));
+    assert_eq!(bench.tenure().remotes(bench.now)[0], RemoteReport::Connected(false));
+    assert!(bench.actions.iter().any(|(_, action)| *action == Action::Disconnect(SessionId(1))));
     assert_eq!(bench.calls(Hook::Disconnect), 1);
 }
 
@@ -185,7 +181,7 @@ fn two_heartbeats_of_silence_end_the_connection() {
     assert!(!bench.actions.iter().any(|(_, action)| *action == Action::Disconnect(SessionId(1))));
     bench.wait(ms(1));
     assert!(bench.actions.contains(&(ms(3_500), Action::Disconnect(SessionId(1)))));
-    assert!(bench.actions.contains(&(ms(3_500), Action::Tell(Finding::PrimaryGone(SessionId(1))))));
+    assert!(bench.actions.contains(&(ms(3_500), Action::Disconnect(SessionId(1)))));
     bench.take();
     bench.heartbeat(1, 2);
     assert_eq!(bench.take(), [], "a heartbeat that comes too late is not answered");
@@ -198,16 +194,13 @@ fn a_newer_connection_takes_the_place_of_the_older_one() {
     bench.take();
     bench.primary_connects(2);
     let actions = bench.take();
-    assert!(
-        actions.contains(&Action::Disconnect(SessionId(1)))
-            && actions.contains(&Action::Tell(Finding::PrimaryGone(SessionId(1))))
-    );
+    assert!(actions.contains(&Action::Disconnect(SessionId(1))) && actions.contains(&Action::Disconnect(SessionId(1))));
     bench.heartbeat(1, 1);
     bench.give(Input::Original(OriginalInput::PrimaryLost { link: SessionId(1), why: "closed".to_string() }));
     assert_eq!(bench.take(), []);
     bench.heartbeat(2, 1);
     assert_eq!(answers(&mut bench), [(1, State::Stopped)]);
-    assert_eq!(bench.report.unwrap().remotes[0], RemoteReport::Connected(true));
+    assert_eq!(bench.tenure().remotes(bench.now)[0], RemoteReport::Connected(true));
 }
 
 #[test]
@@ -231,8 +224,8 @@ fn a_primary_that_asks_faster_than_hooks_run_is_always_answered() {
 fn the_remote_that_is_connected_is_the_one_that_is_reported() {
     let mut bench = secondary(&Script::GOOD);
     bench.give(Input::Original(OriginalInput::PrimaryConnected { link: SessionId(1), from: B.to_string() }));
-    let report = bench.report.unwrap();
-    assert_eq!(report.remotes, [RemoteReport::Connected(true), RemoteReport::Connected(false)]);
+    let report = bench.tenure();
+    assert_eq!(report.remotes(bench.now), [RemoteReport::Connected(true), RemoteReport::Connected(false)]);
 }
 
 #[test]

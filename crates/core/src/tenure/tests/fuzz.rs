@@ -3,13 +3,16 @@
 extern crate std;
 
 use alloc::boxed::Box;
+use alloc::string::ToString;
 use alloc::vec;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::OnceLock;
 
 use super::super::*;
+use crate::config::Resource;
 use crate::hooks::{Exit, MAX_LEFT_OVER_FOR_STOP, MAX_WAITING};
+use crate::testing::orders::Order;
 use crate::testing::worker::{Action, Input, Worker};
 use crate::testing::{B, C, address, assignment, resource};
 use alloc::string::String;
@@ -142,7 +145,9 @@ impl Fuzz {
                 self.now = self.worker.next_deadline().unwrap_or(self.now).max(self.now);
                 Input::Timer
             }
-            Step::End(hurry) => Input::Order(Order::End { reason: String::new(), hurry, successor: None }),
+            Step::End(hurry) => {
+                Input::Order(Order::End { reason: String::new(), successor: hurry.then(|| "a".into()) })
+            }
             Step::Leave => Input::Order(Order::Leave { reason: String::new(), goes_on: false }),
             Step::Polled => Input::Order(Order::Polled),
             Step::Complaint => Input::Order(Order::Complaint),
@@ -234,23 +239,19 @@ impl Fuzz {
                     assert_eq!(Some((*link, *seq)), asked)
                 }
                 Action::Disconnect(link) => assert!(self.links.contains(link) || self.served.contains(link)),
-                Action::Tell(Finding::PrimaryGone(link)) => assert!(self.served.contains(link)),
-                Action::Original(OriginalAction::Complain(_)) | Action::Tell(Finding::Complained) => {
+                Action::Original(OriginalAction::Complain(_)) | Action::Event(Event::Complaining { .. }) => {
                     assert_eq!(self.role, Role::Watchdog)
                 }
                 Action::Exit(_) => {
                     assert_eq!(at + 1, actions.len(), "the end comes last");
                     self.ended = true;
                 }
-                Action::Tell(Finding::Report(_)) => {}
                 Action::Event(_) | Action::Watch { .. } => {}
                 Action::Say(..)
                 | Action::Original(OriginalAction::Connect(..) | OriginalAction::Disconnect(_))
-                | Action::Tell(Finding::Ask(_))
-                | Action::Tell(Finding::Release(_))
-                | Action::Tell(Finding::Won(_))
-                | Action::Tell(Finding::HandOverRefused(_))
-                | Action::Tell(Finding::PauseHeard(_))
+                | Action::Ask(_)
+                | Action::Release(_)
+                | Action::NoHandOver(_)
                 | Action::FenceMyself
                 | Action::Reboot => panic!("{action:?} among originals"),
             }
@@ -266,7 +267,7 @@ impl Fuzz {
 
     /// Told to end, and with nothing from outside but ends of hooks that obey signals, it comes to its end.
     fn finish(&mut self) {
-        let end = Input::Order(Order::End { reason: String::new(), hurry: false, successor: None });
+        let end = Input::Order(Order::End { reason: String::new(), successor: None });
         if !self.ended {
             self.give(end);
         }

@@ -2,8 +2,8 @@ use alloc::vec::Vec;
 
 use super::*;
 use crate::hooks::Hook;
-use crate::tenure::Order;
 use crate::testing::lease::Cluster;
+use crate::testing::orders::Order;
 use crate::testing::worker::{Action, Input};
 use crate::testing::{ms, s};
 use crate::types::{Role, State};
@@ -51,7 +51,7 @@ fn a_loss_that_is_noticed_is_mended_in_the_middle_of_a_heartbeat() {
 #[test]
 fn one_that_is_stopped_is_looked_at_again_at_once() {
     let mut cluster = watched(Role::Primary);
-    cluster.order(Order::End { reason: "a test".into(), hurry: false, successor: None });
+    cluster.order(Order::End { reason: "a test".into(), successor: None });
     cluster.give(Input::Noticed);
     assert!(!calls(&cluster).contains(&Hook::Start));
 }

@@ -9,6 +9,7 @@ use crate::event::StaysSecondary;
 use crate::supervisor::Wish;
 use crate::timing;
 use crate::told::reserve;
+use crate::types::Role;
 use crate::types::State;
 use crate::wire::detail::Protection;
 
@@ -27,7 +28,7 @@ impl Subject<'_> {
 
     /// Of two nodes the other one, whose vote counts though it is away.
     fn stands_for(&self) -> Option<&str> {
-        self.supervisor.lease_report()?.stands_for.as_deref()
+        self.supervisor.members()?.stands_for()
     }
 
     pub(super) fn change_init(&self) -> Vec<String> {
@@ -82,13 +83,13 @@ impl Subject<'_> {
 
     /// Nodes that answer this one, have a part in it, and do not call.
     fn callees(&self) -> Vec<&str> {
-        let lease = self.supervisor.lease_report();
+        let lease = self.supervisor.members();
         let words = self.supervisor.peers().words(self.now, self.supervisor.settings());
-        let calls = |node: &String| words.contains_key(node.as_str());
-        let in_reach = lease
-            .into_iter()
-            .flat_map(|lease| lease.in_force.iter().map(|(node, _)| node).filter(|node| !lease.idle.contains(node)));
-        in_reach.filter(|node| !calls(node)).map(String::as_str).collect()
+        let in_reach = lease.into_iter().flat_map(|lease| lease.answers());
+        in_reach
+            .filter(|(node, heard)| heard.role != Role::Init && !words.contains_key(node))
+            .map(|(node, _)| node)
+            .collect()
     }
 
     /// Who takes over if this primary fails, and who does not, as they say.
@@ -105,7 +106,7 @@ impl Subject<'_> {
         if self.secondaries.is_empty() {
             return Vec::from([format!("No secondary is connected to {me}: if {me} fails, nobody takes over.")]);
         }
-        let lease = self.supervisor.lease_report();
+        let lease = self.supervisor.members();
         let is_ready = |node: &&str| lease.and_then(|lease| lease.why_no_takeover(node)).is_none();
         let ready: Vec<&str> = self.secondaries.iter().copied().filter(is_ready).collect();
         let mut sentences = Vec::new();

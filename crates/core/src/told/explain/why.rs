@@ -172,7 +172,7 @@ impl Subject<'_> {
     pub(super) fn why_primary(&self) -> Vec<String> {
         let (name, me, lease) = (self.name(), self.me(), self.lease());
         let settings = self.supervisor.settings();
-        let attempts = self.supervisor.report().map_or(0, |report| report.attempts);
+        let attempts = self.supervisor.tenure().map_or(0, |tenure| tenure.attempts());
         let ended = self.detail.ended.map(|times| {
             format!(
                 "{name} does not stay up: it has ended by itself {times} times of late, and is started again each time."

@@ -213,18 +213,18 @@ fn states(text: &mut Text, daemon: &Daemon) {
     }
     text.family("hastmon_state", Type::Gauge, "1 for the state of the resource on this node, 0 for the others.");
     for supervisor in daemon.resources() {
-        let now = supervisor.report().map_or(State::Unknown, |report| report.state);
+        let now = supervisor.state().unwrap_or(State::Unknown);
         for state in State::ALL {
             let labels = [("resource", supervisor.settings().name.as_str()), ("state", state.as_str())];
             text.sample(&labels, one_if(now == state));
         }
     }
     text.family("hastmon_start_attempts", Type::Gauge, "Attempts to start the resource since it ran last.");
-    each(text, daemon, |supervisor| supervisor.report().map_or(0.0, |report| f64::from(report.attempts)));
+    each(text, daemon, |supervisor| supervisor.tenure().map_or(0.0, |tenure| f64::from(tenure.attempts())));
 }
 
 fn leases(text: &mut Text, now: Instant, daemon: &Daemon) {
-    let lease = |supervisor: &Supervisor| supervisor.report().and_then(|report| report.lease.clone());
+    
     text.family(
         "hastmon_lease_epoch",
         Type::Gauge,
@@ -243,7 +243,7 @@ fn leases(text: &mut Text, now: Instant, daemon: &Daemon) {
         "For how long this node holds the lease if nobody renews it; +Inf while a majority keeps its votes for it.",
     );
     each(text, daemon, |supervisor| {
-        let until = lease(supervisor).filter(|_| supervisor.role() == Role::Primary).and_then(|lease| lease.until);
+        let until = supervisor.held_until().filter(|_| supervisor.role() == Role::Primary);
         let left = |until: Instant| if until == FOR_EVER { f64::INFINITY } else { until.since(now).as_secs_f64() };
         until.map_or(0.0, left)
     });
@@ -254,13 +254,13 @@ fn leases(text: &mut Text, now: Instant, daemon: &Daemon) {
     );
     each(text, daemon, |supervisor| f64::from(u8::from(supervisor.is_paused())));
     text.family("hastmon_votes_kept", Type::Gauge, "Nodes that keep their votes for this one while it is paused.");
-    each(text, daemon, |supervisor| lease(supervisor).map_or(0.0, |lease| f64::from(lease.kept)));
+    each(text, daemon, |supervisor| supervisor.members().map_or(0.0, |lease| f64::from(lease.kept())));
     text.family("hastmon_lease_forced", Type::Gauge, "1 if an operator has made this node primary without a majority.");
-    each(text, daemon, |supervisor| f64::from(u8::from(lease(supervisor).is_some_and(|lease| lease.is_forced))));
+    each(text, daemon, |supervisor| f64::from(u8::from(supervisor.runs_by_force())));
     text.family("hastmon_voters", Type::Gauge, "Nodes that vote on the resource.");
     each(text, daemon, |supervisor| supervisor.settings().nodes.len() as f64);
     text.family("hastmon_votes_reachable", Type::Gauge, "Nodes that vote and that this node reaches, itself included.");
-    each(text, daemon, |supervisor| lease(supervisor).map_or(0.0, |lease| f64::from(lease.in_reach)));
+    each(text, daemon, |supervisor| supervisor.members().map_or(0.0, |lease| f64::from(lease.in_reach())));
     text.family(
         "hastmon_gives_votes",
         Type::Gauge,
@@ -268,7 +268,7 @@ fn leases(text: &mut Text, now: Instant, daemon: &Daemon) {
     );
     each(text, daemon, |supervisor| f64::from(u8::from(supervisor.gives_votes())));
     text.family("hastmon_votes", Type::Gauge, "Votes that this node has.");
-    each(text, daemon, |supervisor| lease(supervisor).map_or(0.0, |lease| f64::from(lease.votes)));
+    each(text, daemon, |supervisor| supervisor.members().map_or(0.0, |lease| f64::from(lease.votes())));
 }
 
 fn workers(text: &mut Text, now: Instant, daemon: &Daemon) {
@@ -284,7 +284,7 @@ fn workers(text: &mut Text, now: Instant, daemon: &Daemon) {
         "How late the worker was at worst in the last minute; 0 below a tenth of a heartbeat.",
     );
     each(text, daemon, |supervisor| {
-        supervisor.report().and_then(|report| report.lateness).map_or(0.0, |late| late.as_secs_f64())
+        supervisor.lateness(now).map_or(0.0, |late| late.as_secs_f64())
     });
     text.family(
         "hastmon_worker_silent_seconds",

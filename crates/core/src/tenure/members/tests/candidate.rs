@@ -7,11 +7,14 @@ fn a_candidate_asks_only_with_a_majority_in_reach() {
     let mut cluster = standing("", "", &[], |_| {});
     cluster.wait(s(2));
     assert!(cluster.asked(Kind::Vote).is_empty());
-    assert_eq!(cluster.lease().waits.as_deref(), Some("waiting for votes: 1 of 3 nodes in reach, needs 2"));
+    assert_eq!(
+        cluster.bench.tenure().waits(cluster.bench.now).as_deref(),
+        Some("waiting for votes: 1 of 3 nodes in reach, needs 2")
+    );
     cluster.peer("c").is_up = true;
     cluster.wait(s(1));
     assert_eq!(cluster.asked(Kind::Vote).len(), 1);
-    assert_eq!(cluster.count(|action| matches!(action, Action::Tell(Finding::Won(grant)) if grant.epoch == 1)), 1);
+    assert_eq!(cluster.bench.tenure().won().unwrap().epoch, 1);
 }
 
 #[test]
@@ -35,7 +38,7 @@ fn a_candidate_whose_reasons_are_not_heard_again_stands_down() {
     cluster.peer("b").is_up = true;
     cluster.wait(s(3));
     assert!(cluster.asked(Kind::Vote).is_empty());
-    assert_eq!(cluster.lease().waits, None);
+    assert_eq!(cluster.bench.tenure().waits(cluster.bench.now), None);
 }
 
 #[test]
@@ -64,7 +67,7 @@ fn a_lease_that_was_given_back_is_asked_for_whatever_was_heard_of_votes_before()
     let mut cluster = standing("", "", &["b"], refuses);
     cluster.peer("b").refuses = None;
     cluster.order(Order::Stand { highest: 0, released: true, given_back: None });
-    assert_eq!(cluster.count(|action| matches!(action, Action::Tell(Finding::Won(_)))), 1);
+    assert_eq!(cluster.count(|action| matches!(action, Action::Event(Event::LeaseWon { .. }))), 1);
 }
 
 #[test]
@@ -88,7 +91,7 @@ fn a_voter_that_has_missed_a_release_hears_of_it_from_the_candidate() {
     assert_eq!(cluster.said("b").iter().filter(|said| is_passed_on(said)).count(), 1, "{:?}", cluster.log);
     cluster.peer("b").refuses = None;
     cluster.wait(ms(100));
-    assert_eq!(cluster.count(|action| matches!(action, Action::Tell(Finding::Won(_)))), 1);
+    assert_eq!(cluster.count(|action| matches!(action, Action::Event(Event::LeaseWon { .. }))), 1);
 }
 
 #[test]
@@ -168,20 +171,20 @@ fn a_lost_round_gives_its_votes_back_and_comes_again_when_there_is_hope() {
     let asked = cluster.asked(Kind::Vote);
     assert_eq!(vec_of(asked.clone(), |(_, ask)| ask.epoch), [1, 2]);
     assert!(asked[1].0 - asked[0].0 >= s(2), "{asked:?}");
-    assert_eq!(cluster.count(|action| matches!(action, Action::Tell(Finding::Won(_)))), 1);
+    assert_eq!(cluster.count(|action| matches!(action, Action::Event(Event::LeaseWon { .. }))), 1);
 }
 
 #[test]
 fn a_round_that_nobody_answers_is_given_up() {
     let cluster = standing("", "", &["b", "c"], |_| {});
     // It wins at once; the next one does not.
-    assert_eq!(cluster.count(|action| matches!(action, Action::Tell(Finding::Won(_)))), 1);
+    assert_eq!(cluster.count(|action| matches!(action, Action::Event(Event::LeaseWon { .. }))), 1);
     let mut cluster = standing("priority 50", "", &["b", "c"], |cluster| cluster.peer("b").priority = 1);
     cluster.peer("b").is_mute = true;
     cluster.peer("c").is_mute = true;
     cluster.wait(ms(2_500));
     assert!(cluster.count(is_release) >= 1);
-    assert_eq!(cluster.count(|action| matches!(action, Action::Tell(Finding::Won(_)))), 0);
+    assert_eq!(cluster.count(|action| matches!(action, Action::Event(Event::LeaseWon { .. }))), 0);
 }
 
 #[test]

@@ -12,7 +12,7 @@ fn an_operator_moves_the_resource_to_the_best_or_to_the_named_node() {
         cluster.take();
         cluster.order(Order::HandOver(to.map(String::from)));
         assert_eq!(cluster.bench.farewell, Some(Farewell::HandedOver(expected.to_string())));
-        let to_it = |action: &Action| matches!(action, Action::Tell(Finding::Release(release)) if release.successor.as_deref() == Some(expected));
+        let to_it = |action: &Action| matches!(action, Action::Release(release) if release.successor.as_deref() == Some(expected));
         assert_eq!(cluster.count(to_it), 1);
     }
 }
@@ -67,8 +67,8 @@ fn nothing_is_stopped_for_a_node_that_does_not_answer() {
     cluster.take();
     cluster.order(Order::HandOver(Some("b".to_string())));
     cluster.wait(ms(1_100));
-    let refused = Finding::HandOverRefused(NO_ANSWER.to_string());
-    assert_eq!(cluster.count(|action| *action == Action::Tell(refused.clone())), 1);
+    let refused = Action::NoHandOver(NO_ANSWER.to_string());
+    assert_eq!(cluster.count(|action| *action == refused), 1);
     assert_eq!((cluster.bench.farewell.take(), cluster.bench.state()), (None, State::Run));
 }
 
@@ -86,7 +86,7 @@ fn too_early() -> Cluster {
 
 fn refusals(cluster: &Cluster) -> Vec<String> {
     let why = |(_, action): &(_, Action)| match action {
-        Action::Tell(Finding::HandOverRefused(why)) => Some(why.clone()),
+        Action::NoHandOver(why) => Some(why.clone()),
         _ => None,
     };
     cluster.log.iter().filter_map(why).collect()
@@ -168,8 +168,8 @@ fn a_forced_primary_starts_alone() {
     cluster.order(Order::Force);
     cluster.wait(s(10));
     assert_eq!(cluster.bench.state(), State::Run);
-    assert!(cluster.lease().is_forced);
-    assert_eq!(cluster.lease().until, None);
+    assert!(cluster.lease().is_forced());
+    assert_eq!(cluster.lease().lease_ends(), Some(crate::lease::FOR_EVER));
 }
 
 /// It would start beside that one as soon as they do not hear each other.
@@ -179,7 +179,7 @@ fn a_word_of_an_operator_that_starts_nothing_is_soon_worth_nothing() {
     cluster.wait(s(1));
     cluster.order(Order::Force);
     cluster.wait(s(3));
-    assert!(!cluster.lease().is_forced);
+    assert!(!cluster.lease().is_forced());
     ["b", "c"].into_iter().for_each(|node| cluster.peer(node).is_mute = true);
     cluster.wait(s(60));
     assert_eq!(cluster.bench.state(), State::Stopped);
@@ -211,7 +211,7 @@ fn a_standby_counts_on_no_vote_of_a_node_whose_file_has_other_nodes() {
     let mut cluster = Cluster::new(Role::Secondary, &["b", "c"], "", "");
     cluster.peer("c").voters += 1;
     cluster.wait(s(4));
-    let unfit = cluster.lease().unfit;
+    let unfit: Vec<_> = cluster.lease().unfit().filter(|(_, unfit)| unfit.vote.is_some()).collect();
     let [(node, unfit)] = unfit.as_slice() else { panic!("{unfit:?}") };
-    assert!(node == "c" && unfit.vote.as_ref().unwrap().starts_with("its file has other nodes"), "{unfit:?}");
+    assert!(*node == "c" && unfit.vote.as_ref().unwrap().starts_with("its file has other nodes"), "{unfit:?}");
 }

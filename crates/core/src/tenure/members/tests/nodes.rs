@@ -11,7 +11,7 @@ fn who_hears_that_a_node_is_off_tells_the_others_and_asks_at_once() {
     cluster.order(Order::Fenced { node: "c".to_string(), epoch: 4 });
     let fenced = Said::Fenced { node: "c".to_string(), epoch: 4 };
     assert!(cluster.said("b").iter().any(|(_, said)| *said == fenced));
-    assert_eq!(cluster.count(|action| matches!(action, Action::Tell(Finding::Won(_)))), 1);
+    assert_eq!(cluster.count(|action| matches!(action, Action::Event(Event::LeaseWon { .. }))), 1);
 }
 
 #[test]
@@ -19,15 +19,15 @@ fn of_two_nodes_the_one_that_is_left_has_both_votes_until_the_other_votes_again(
     let resource = lease_config(&["b"], "", "fence /off fence_timeout 20").resources.remove(0);
     let mut cluster = Cluster::of(Role::Primary, resource, &[]);
     cluster.wait(s(5));
-    assert_eq!(cluster.lease().epoch, None);
+    assert_eq!(cluster.lease().epoch(), None);
     cluster.order(Order::Fenced { node: "b".to_string(), epoch: 6 });
     cluster.wait(s(60));
-    assert_eq!((cluster.lease().epoch, cluster.lease().votes, cluster.bench.state()), (Some(7), 2, State::Run));
+    assert_eq!((cluster.lease().epoch(), cluster.lease().votes(), cluster.bench.state()), (Some(7), 2, State::Run));
     // It is back, and keeps to what it had promised before.
     cluster.peer("b").refuses = bound("b", s(30));
     cluster.peer("b").is_up = true;
     cluster.wait(s(60));
-    assert_eq!((cluster.lease().votes, cluster.bench.state()), (2, State::Run));
+    assert_eq!((cluster.lease().votes(), cluster.bench.state()), (2, State::Run));
     cluster.peer("b").refuses = None;
     cluster.wait(s(2));
     cluster.peer("b").is_mute = true;
@@ -35,7 +35,7 @@ fn of_two_nodes_the_one_that_is_left_has_both_votes_until_the_other_votes_again(
     cluster.wait(s(22));
     assert_eq!(cluster.bench.state(), State::Run);
     cluster.wait(s(3));
-    assert_eq!(cluster.lease().epoch, None);
+    assert_eq!(cluster.lease().epoch(), None);
 }
 
 #[test]
@@ -58,7 +58,7 @@ fn nobody_has_the_vote_of_one_that_could_win_with_a_third_node_when_it_is_back()
         cluster.wait(s(5));
         cluster.order(Order::Fenced { node: "b".to_string(), epoch: 0 });
         cluster.wait(s(60));
-        assert_eq!(cluster.lease().epoch.is_some(), !counts_a_third, "{said:?}");
+        assert_eq!(cluster.lease().epoch().is_some(), !counts_a_third, "{said:?}");
     }
 }
 
@@ -72,7 +72,7 @@ fn a_worker_that_begins_late_has_no_such_vote_either() {
         let mut cluster = Cluster::with_part(Role::Primary, resource, &[], part, Script::GOOD);
         cluster.order(Order::Fenced { node: "b".to_string(), epoch: 0 });
         cluster.wait(s(60));
-        assert_eq!(cluster.lease().epoch.is_some(), counts, "{theirs:?}");
+        assert_eq!(cluster.lease().epoch().is_some(), counts, "{theirs:?}");
     }
 }
 
@@ -81,7 +81,7 @@ fn of_three_nodes_nobody_has_the_vote_of_one_that_is_off() {
     let mut cluster = Cluster::new(Role::Primary, &[], "", "fence /off");
     cluster.order(Order::Fenced { node: "b".to_string(), epoch: 0 });
     cluster.wait(s(60));
-    assert_eq!(cluster.lease().epoch, None);
+    assert_eq!(cluster.lease().epoch(), None);
 }
 
 #[test]
@@ -109,12 +109,12 @@ fn a_holder_counts_the_voters_of_before_until_a_majority_has_the_new_ones() {
     let digest = Voters::of(&new).digest();
     cluster.order(Order::Reconfigure(Box::new(new)));
     cluster.wait(s(2));
-    assert_eq!(cluster.lease().voters, 3);
+    assert_eq!(cluster.lease().voters(), 3);
     for node in ["b", "c"] {
         cluster.peer(node).voters = digest;
     }
     cluster.wait(s(2));
-    assert_eq!(cluster.lease().voters, 4);
+    assert_eq!(cluster.lease().voters(), 4);
     assert_eq!(cluster.bench.farewell, None);
     let asks = cluster.asked(Kind::Renew);
     assert_eq!(asks.last().unwrap().1.voters, digest);
@@ -125,15 +125,15 @@ fn one_node_grows_to_two_while_the_resource_runs() {
     let of = |nodes: &[&str]| lease_config(nodes, "", "").resources.remove(0);
     let mut cluster = Cluster::of(Role::Primary, of(&[]), &[]);
     cluster.wait(s(1));
-    assert_eq!((cluster.lease().voters, cluster.bench.state()), (1, State::Run));
+    assert_eq!((cluster.lease().voters(), cluster.bench.state()), (1, State::Run));
     let digest = Voters::new(of(&["b"]).nodes.iter().cloned()).digest();
     cluster.order(Order::Reconfigure(Box::new(of(&["b"]))));
     cluster.wait(s(4));
-    assert_eq!((cluster.lease().voters, cluster.bench.farewell.clone()), (1, None), "b is not there yet");
+    assert_eq!((cluster.lease().voters(), cluster.bench.farewell.clone()), (1, None), "b is not there yet");
     let b = cluster.peer("b");
     (b.is_up, b.voters) = (true, digest);
     cluster.wait(s(4));
-    assert_eq!((cluster.lease().voters, cluster.bench.state()), (2, State::Run));
+    assert_eq!((cluster.lease().voters(), cluster.bench.state()), (2, State::Run));
     assert!(!cluster.told().iter().any(|event| event.to_string().contains("no section")));
 }
 
@@ -146,7 +146,7 @@ fn a_holder_calls_a_new_node_that_is_only_a_friend_in_its_file() {
     cluster.peer("b").voters = Voters::of(&new).digest();
     cluster.order(Order::Reconfigure(Box::new(new)));
     cluster.wait(s(4));
-    assert_eq!((cluster.lease().voters, cluster.bench.state()), (2, State::Run));
+    assert_eq!((cluster.lease().voters(), cluster.bench.state()), (2, State::Run));
 }
 
 #[test]
@@ -154,7 +154,7 @@ fn a_node_without_the_lease_takes_new_voters_at_once() {
     let mut cluster = Cluster::new(Role::Secondary, &["b", "c"], "", "");
     let new = lease_config(&["b", "c", "d"], "", "").resources.remove(0);
     cluster.order(Order::Reconfigure(Box::new(new)));
-    assert_eq!(cluster.lease().voters, 4);
+    assert_eq!(cluster.lease().voters(), 4);
 }
 
 #[test]

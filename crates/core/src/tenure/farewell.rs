@@ -1,0 +1,29 @@
+//! Why a tenure has ended.
+
+use alloc::string::String;
+
+use crate::event::GiveUp;
+use crate::guardian::charge::Parting;
+use crate::started::Started;
+
+/// The last word of a tenure.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Farewell {
+    /// It was told to end.
+    AsOrdered,
+    /// It gave up its role.
+    GaveUp(GiveUp),
+    /// It has stopped the resource for this node to start it.
+    HandedOver(String),
+    /// It has not begun: the tenure before it could not stop what this other script has started.
+    Found(Started),
+}
+
+impl From<Parting> for Farewell {
+    fn from(parting: Parting) -> Self {
+        match parting {
+            Parting::Done => Self::AsOrdered,
+            Parting::Found(runs) => Self::Found(runs),
+        }
+    }
+}
