@@ -130,6 +130,10 @@ fn acquire_pidfile(path: &Path, patience: Duration) -> Result<Pidfile, PidfileEr
 }
 
 fn start(args: &DaemonArgs, readiness: Option<Readiness>) -> Result<(), StartError> {
+    // From the first moment: leases run out while this daemon begins, and a thousand workers that have lost the last one want the processor, too.
+    if let Err(error) = realtime::go_first() {
+        ::log::debug!("no precedence over other processes: {error}");
+    }
     title::set_short_name();
     let again = forker::start_again(args.foreground)?;
     let source = Source::new(&args.common)?;
@@ -160,7 +164,11 @@ fn start(args: &DaemonArgs, readiness: Option<Readiness>) -> Result<(), StartErr
         // After the threads that need not be in time, before the one that writes the votes.
         log::keep_thread();
         let starter = Rc::new(Starter::new()?);
-        go_first(config.realtime);
+        if config.realtime
+            && let Err(why) = realtime::begin()
+        {
+            ::log::warn!("realtime on: {why}; without it a busy machine may look like a dead one to the others");
+        }
         let events = Events::new(history, Notifier::new(news.clone(), Rc::clone(&starter)));
         let feeder = Feeder::new(news.clone(), args, &pidfile_path, Rc::clone(&starter));
         let manner = manner(args, limit.inherited);
@@ -207,18 +215,6 @@ fn start(args: &DaemonArgs, readiness: Option<Readiness>) -> Result<(), StartErr
 /// How this process and those that it starts behave.
 const fn manner(args: &DaemonArgs, descriptor_limit: Option<u64>) -> Manner {
     Manner { foreground: args.foreground, verbosity: args.common.debug, descriptor_limit }
-}
-
-/// The votes and answers of this node all come from here, and each of the others waits for them: with hundreds of workers that want the
-/// processor as well, it would come last too often. What it starts has none of that.
-fn go_first(realtime: bool) {
-    if realtime {
-        if let Err(why) = realtime::begin() {
-            ::log::warn!("realtime on: {why}; without it a busy machine may look like a dead one to the others");
-        }
-    } else if let Err(error) = realtime::go_first() {
-        ::log::debug!("no precedence over other processes: {error}");
-    }
 }
 
 #[cfg(test)]

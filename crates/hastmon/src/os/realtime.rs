@@ -78,6 +78,9 @@ fn lock_all() -> rustix::io::Result<()> {
 #[cfg(target_os = "linux")]
 const FIRST: i32 = -15;
 
+/// The nice value that this process had before.
+static USUAL: std::sync::OnceLock<i32> = std::sync::OnceLock::new();
+
 /// From now on this thread, and those that it starts, get their turn before those of usual processes, as soon as they have something to do. It
 /// takes nothing from a machine that is not busy.
 ///
@@ -87,13 +90,20 @@ pub fn go_first() -> io::Result<()> {
     #[cfg(target_os = "linux")]
     {
         // Of this thread, as Linux has it.
-        if rustix::process::getpriority_process(None)? > FIRST {
+        let usual = rustix::process::getpriority_process(None)?;
+        if *USUAL.get_or_init(|| usual) > FIRST {
             rustix::process::setpriority_process(None, FIRST)?;
         }
         Ok(())
     }
     #[cfg(not(target_os = "linux"))]
     Err(io::ErrorKind::Unsupported.into())
+}
+
+/// This thread, and all that it starts, needs none of the precedence of [`go_first`].
+pub fn step_back() {
+    // Everybody may give way.
+    let _ = USUAL.get().map(|usual| rustix::process::setpriority_process(None, *usual));
 }
 
 /// A thread that starts processes, with the scheduling that it has itself.
@@ -110,7 +120,7 @@ struct Job {
 }
 
 impl Starter {
-    /// Starts the thread. Call it before [`begin`] and [`go_first`], in the same process.
+    /// Starts the thread. Call it before [`begin`], in the same process.
     ///
     /// # Errors
     /// The system has no thread left.
@@ -134,6 +144,7 @@ impl Starter {
 }
 
 fn start_all(waiting: &Receiver<Job>) {
+    step_back();
     for Job { mut command, runtime, started } in waiting {
         let _entered = runtime.enter();
         super::service::VARIABLES.iter().for_each(|name| _ = command.env_remove(name));
@@ -222,8 +233,8 @@ mod tests {
     fn what_goes_first_starts_processes_that_do_not() {
         let before = nice("/proc/thread-self/stat");
         let (after, child) = thread::spawn(|| {
-            let starter = Starter::new().unwrap();
             let permitted = go_first();
+            let starter = Starter::new().unwrap();
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
             runtime.block_on(async {
                 let mut command = Command::new("cat");

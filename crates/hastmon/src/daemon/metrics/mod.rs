@@ -224,7 +224,6 @@ fn states(text: &mut Text, daemon: &Daemon) {
 }
 
 fn leases(text: &mut Text, now: Instant, daemon: &Daemon) {
-    
     text.family(
         "hastmon_lease_epoch",
         Type::Gauge,
@@ -283,9 +282,7 @@ fn workers(text: &mut Text, now: Instant, daemon: &Daemon) {
         Type::Gauge,
         "How late the worker was at worst in the last minute; 0 below a tenth of a heartbeat.",
     );
-    each(text, daemon, |supervisor| {
-        supervisor.lateness(now).map_or(0.0, |late| late.as_secs_f64())
-    });
+    each(text, daemon, |supervisor| supervisor.lateness(now).map_or(0.0, |late| late.as_secs_f64()));
     text.family(
         "hastmon_worker_silent_seconds",
         Type::Gauge,
