@@ -16,6 +16,7 @@ use crate::supervisor::{Common, Context, Supervisor, WorkerExit};
 use crate::time::{Duration, Instant};
 use crate::told::explain::refusal;
 use crate::ways::{self, Ways};
+use crate::wire::bundle::Echo;
 use crate::wire::nv::List;
 
 pub(crate) mod action;
@@ -349,12 +350,15 @@ impl Daemon {
 
     /// Another node has answered over a link.
     fn on_answer(&mut self, pass: &mut Pass<'_>, link: LinkId, message: &List) {
-        for (id, began, is_same) in self.common.links.on_said(pass.now, link, message, pass.out) {
+        for (id, began, echo) in self.common.links.on_said(pass.now, link, message, pass.out) {
             self.calmly(pass, id, |supervisor, cx| {
-                if is_same {
-                    supervisor.on_same_answer(cx, id, began);
+                if echo != Echo::Other {
+                    supervisor.on_vote(cx, id, began);
                 }
-                !is_same && supervisor.on_news(cx, true)
+                if echo != Echo::Same {
+                    supervisor.on_news(cx, echo == Echo::Other);
+                }
+                echo != Echo::Same
             });
         }
     }

@@ -121,6 +121,7 @@ impl Guardian {
             permit: self.permit()?,
             heritage,
             runs: Started::by(self.resource()),
+            state: self.will.state,
             is: self.runner.is(),
         })
     }

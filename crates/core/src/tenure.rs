@@ -132,16 +132,18 @@ impl Tenure {
     }
 
     fn of(now: Instant, assignment: Assignment) -> Box<Self> {
-        let mut ward = Ward::new(now, assignment.adopted.clone());
+        let (is, state) = assignment.adopted.clone().unzip();
+        let mut ward = Ward::new(now, is);
         if assignment.only_stops() {
             // Nobody renews the lease of that.
             ward.tell(Command::Hurry);
         }
         let Assignment { node, resource, role, changed_from, replaces, lease, is_one_of_many, .. } = assignment;
         let starts = ward.calls().any(|hook| hook == Hook::Start);
+        let runs = state.filter(|state| *state == State::Run && !ward.calls().any(Hook::ends));
         let mut base = Base {
             resource,
-            state: if starts { State::Starting } else { State::Unknown },
+            state: if starts { State::Starting } else { runs.unwrap_or(State::Unknown) },
             attempts: u32::from(starts),
             ward,
             finished: VecDeque::new(),
@@ -193,7 +195,7 @@ impl Tenure {
             has_begun: false,
             duty,
             members,
-            calm_since: now,
+            calm_since: if is_one_of_many && runs.is_some() { Instant::default() } else { now },
             replaces,
             handover: None,
             early_handover: None,
@@ -471,6 +473,9 @@ impl Tenure {
             |action: &Action| matches!(action, Action::Event(event) if !matches!(event, Event::WokeLate { .. }));
         if !self.base.spacing.is_one_of_many() && self.base.out.iter().any(is_news) {
             self.calm_since = now;
+        }
+        if self.base.ending.is_some() {
+            self.base.ward.chores_at = None;
         }
         // The guardian first: a question may free votes sooner than its permit has said so far.
         let (deadline, brief) = self.base.ward.flush(now, self.base.heartbeat(), self.will());

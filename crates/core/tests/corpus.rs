@@ -136,7 +136,7 @@ fn seeds() -> Seeds {
         add("peer", name, list.encode());
     }
     let items = vec![(1, Item::Open(vec![1])), (1, Item::Say(Said::Fetch.encode().encode())), (u64::MAX, Item::Close)];
-    add("peer", "bundle", Bundle { round: 1, again: vec![2, 3], items }.encode().encode());
+    add("peer", "bundle", Bundle { voted: Vec::new(), round: 1, again: vec![2, 3], items }.encode().encode());
     add("peer", "record", RECORD.into());
     seeds
 }

@@ -53,7 +53,7 @@ impl Called {
                 answer(&node, &message, input).map_or(DaemonInput::Timer, |list| DaemonInput::LinkSaid(id, list)),
             );
         }
-        let Bundle { round, mut again, items } = Bundle::decode(&message).expect("what we say can be read");
+        let Bundle { round, mut again, items, .. } = Bundle::decode(&message).expect("what we say can be read");
         again.retain(|_| input.flag());
         let item = |(number, item)| {
             let (Item::Open(said) | Item::Say(said)) = item else { return None };
@@ -64,7 +64,12 @@ impl Called {
         let round = if how == 5 { number(input) } else { round };
         Some(DaemonInput::LinkSaid(
             id,
-            if how == 6 { input.peer_list() } else { Bundle { round, again, items }.encode() },
+            if how == 6 {
+                input.peer_list()
+            } else {
+                Bundle { round, voted: again.iter().copied().filter(|_| round % 2 == 0).collect(), again, items }
+                    .encode()
+            },
         ))
     }
 }

@@ -141,7 +141,7 @@ impl Daemons {
 
     fn bundle(&mut self, input: &mut Input<'_>) -> List {
         let mut bundle =
-            Bundle { round: number(input), again: (0..).take(input.below(4)).collect(), items: Vec::new() };
+            Bundle { round: number(input), again: (0..).take(input.below(4)).collect(), ..Bundle::default() };
         for _ in 0..input.below(4) {
             let item = match input.byte() % 16 {
                 0..=10 => Item::Say(self.said(input).encode()),

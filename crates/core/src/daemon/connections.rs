@@ -40,7 +40,7 @@ pub(super) struct Link {
     pub(super) sessions: BTreeMap<u64, ConnId>,
     is_welcome: bool,
     /// The round that is to be answered, and the sessions of it whose answers have changed.
-    pub(super) answer: Option<(u64, Vec<u64>)>,
+    pub(super) answer: Option<Bundle>,
     pub(super) items: VecDeque<(u64, Item)>,
 }
 
@@ -99,8 +99,8 @@ impl Connections {
         out.retain_mut(|action| self.keeps(action));
         self.links.retain(|conn, link| {
             while link.answer.is_some() || !link.items.is_empty() {
-                let (round, again) = link.answer.take().unwrap_or_default();
-                out.push(Action::Tell { conn: *conn, message: Bundle::fill(round, again, &mut link.items).encode() });
+                let message = link.answer.take().unwrap_or_default().fill(&mut link.items).encode();
+                out.push(Action::Tell { conn: *conn, message });
             }
             out.extend(link.sessions.is_empty().then_some(Action::Close(*conn)));
             !link.sessions.is_empty()

@@ -18,6 +18,7 @@ use super::action::{Action, LinkCall, Loss};
 use super::ids::{LinkId, WorkerId};
 use crate::tenure::session::{SessionEvent, SessionId};
 use crate::time::Instant;
+use crate::wire::bundle::Echo;
 use crate::wire::bundle::{self, Bundle, Item};
 use crate::wire::nv::List;
 use crate::wire::peer::{Heard, Said, Welcome};
@@ -153,14 +154,14 @@ impl Links {
         self.all.iter().find(|(_, link)| link.second == Some(id)).map(|(old, _)| *old)
     }
 
-    /// A node has answered. Gives what was repeated: for whom, when, and whether the answer is as before.
+    /// A node has answered. Gives what was repeated: for whom, when, and what came of it.
     pub(super) fn on_said(
         &mut self,
         now: Instant,
         id: LinkId,
         message: &List,
         out: &mut Vec<Action>,
-    ) -> Vec<(WorkerId, Instant, bool)> {
+    ) -> Vec<(WorkerId, Instant, Echo)> {
         let Some(link) = self.touch(id) else { return Vec::new() };
         if link.state != State::Shared {
             link.on_answer(now, u64::MAX);
@@ -168,21 +169,23 @@ impl Links {
             only.into_iter().for_each(|number| self.hear((id, number), message));
             return Vec::new();
         }
-        let Bundle { round, again, items } = match Bundle::decode(message) {
+        let Bundle { round, again, voted, items } = match Bundle::decode(message) {
             Ok(bundle) => bundle,
             Err(error) => {
                 self.give_up(now, id, &error, out);
                 return Vec::new();
             }
         };
-        let (repeated, changed) = (link.on_answer(now, round), BTreeSet::from_iter(again));
+        let repeated = link.on_answer(now, round);
+        let mut echoes: BTreeMap<_, _> = again.into_iter().map(|number| (number, Echo::Other)).collect();
+        echoes.extend(voted.into_iter().map(|number| (number, Echo::Voted)));
         for (number, item) in items {
             match item {
                 Item::Say(message) => self.hear((id, number), &List::decode(&message).unwrap_or_default()),
                 Item::Open(_) | Item::Close => self.on_closed((id, number)),
             }
         }
-        repeated.into_iter().map(|(number, by, at)| (by, at, !changed.contains(&number))).collect()
+        repeated.into_iter().map(|(number, by, at)| (by, at, *echoes.get(&number).unwrap_or(&Echo::Same))).collect()
     }
 
     /// A message of a session.

@@ -9,6 +9,7 @@ use super::{Caller, ConnId, Daemon};
 use crate::config::{Address, Host, Theirs};
 use crate::supervisor::Context;
 use crate::wire::VERSION;
+use crate::wire::bundle::Echo;
 use crate::wire::bundle::{self, Bundle, Item};
 use crate::wire::inquiry::Inquiry;
 use crate::wire::nv::List;
@@ -103,7 +104,7 @@ impl Daemon {
     /// A later message of a connection.
     pub(super) fn on_said(&mut self, pass: &mut Pass<'_>, conn: ConnId, message: &List) {
         let Some(link) = self.connections.links.get(&conn) else { return self.hear_session(pass, conn, message) };
-        let Bundle { round, mut again, items } = match Bundle::decode(message) {
+        let Bundle { round, again, items, .. } = match Bundle::decode(message) {
             Ok(bundle) => bundle,
             Err(error) => {
                 pass.refused(&link.from, alloc::format!("message over a link: {error}"));
@@ -111,10 +112,13 @@ impl Daemon {
                 return self.on_gone(pass, conn, None);
             }
         };
-        again.retain(|number| {
-            self.connections.in_link(conn, *number).is_none_or(|session| !self.is_same(pass, session))
-        });
-        self.connections.links.entry(conn).and_modify(|link| link.answer = Some((round, again)));
+        let mut answer = Bundle { round, ..Bundle::default() };
+        for number in again {
+            let echo = self.echo(pass, conn, number).unwrap_or(Echo::Other);
+            answer.again.extend((echo != Echo::Same).then_some(number));
+            answer.voted.extend((echo == Echo::Voted).then_some(number));
+        }
+        self.connections.links.entry(conn).and_modify(|link| link.answer = Some(answer));
         for (number, item) in items {
             match (item, self.connections.in_link(conn, number)) {
                 (Item::Open(first), None) if self.on_open(pass, conn, number, &first).is_none() => {
@@ -129,14 +133,18 @@ impl Daemon {
         }
     }
 
-    /// The last beat of a session is said again; whether the answer is that of the last time.
-    fn is_same(&mut self, pass: &mut Pass<'_>, session: ConnId) -> bool {
-        let Some(at) = self.place_of(session) else { return false };
-        let mut is_same = self.resources.prolong(at).is_some_and(|supervisor| supervisor.goes_on(pass.now, session));
-        if !is_same {
-            self.on(pass, at, |supervisor, cx| is_same = supervisor.on_again(cx, session));
+    /// The last beat of a session is said again.
+    fn echo(&mut self, pass: &mut Pass<'_>, link: ConnId, number: u64) -> Option<Echo> {
+        let session = self.connections.in_link(link, number)?;
+        let at = self.place_of(session)?;
+        if self.resources.prolong(at)?.goes_on(pass.now, session) {
+            return Some(Echo::Same);
         }
-        is_same
+        Some(
+            self.resources
+                .touch(at)?
+                .on_again(&mut Context { now: pass.now, common: &mut self.common, out: pass.out }, session),
+        )
     }
 
     fn hear_session(&mut self, pass: &mut Pass<'_>, conn: ConnId, message: &List) {

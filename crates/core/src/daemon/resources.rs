@@ -128,7 +128,9 @@ impl Resources {
             self.changed.clear();
             return gone;
         }
-        core::mem::take(&mut self.changed).into_iter().for_each(|at| self.look(at));
+        while let Some(at) = self.changed.pop_first() {
+            self.look(at);
+        }
         Vec::new()
     }
 

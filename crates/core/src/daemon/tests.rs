@@ -21,6 +21,7 @@ mod callers;
 mod calm;
 mod fuzz;
 mod links;
+mod many;
 mod reload;
 mod roles;
 mod status;

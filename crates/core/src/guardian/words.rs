@@ -99,6 +99,9 @@ pub struct Waiting {
     pub heritage: Heritage,
     /// What runs the resource.
     pub runs: Started,
+    /// What the daemon before knew of the resource.
+    #[serde(default)]
+    pub state: State,
     /// What it is doing.
     pub is: Is,
 }

@@ -23,6 +23,7 @@ use crate::routine::{FIRST_CALL_BEATS, Routine};
 use crate::tenure::Tenure;
 use crate::time::{Duration, Instant, next_beat};
 use crate::types::{Role, State};
+use crate::wire::bundle::Echo;
 
 /// Heartbeats with a call of `status` are spread over so many moments of the interval, and the others are all at one: few and large messages.
 const GROUPS: u64 = 16;
@@ -39,6 +40,8 @@ const SIGNS_PER_BEAT: usize = 8;
 /// A call of `status` that has not ended after its time limit, or after so many heartbeats, is left to the guardian.
 const LATE_BEATS: u32 = 3;
 
+/// When a link is lost or a daemon replaced, the scripts of many resources are left alone for so long: the leases need the processor first.
+pub(super) const RESTART_GRACE: Duration = Duration::from_secs(3);
 /// Rounds whose answers still count: those that a lease of usual length may wait for.
 const MAX_ROUNDS: usize = 4;
 
@@ -48,9 +51,7 @@ pub(super) struct Calm {
     places: Vec<Place>,
     /// Counts the heartbeats.
     beat: u32,
-    /// It ends when it has its turn.
-    has_news: bool,
-    /// Nodes whose answers have changed in this heartbeat, and those that are lost.
+    /// Nodes that have not voted in this heartbeat, and those that are lost.
     changed: usize,
     pub(super) lost: usize,
     sign_beats: u32,
@@ -109,7 +110,7 @@ impl Supervisor {
             routine,
             places,
             beat: 0,
-            has_news: false,
+
             changed: 0,
             lost: 0,
             sign_beats,
@@ -128,7 +129,8 @@ impl Supervisor {
 
     /// When the calm ends by itself.
     pub(super) fn calm_ends(&self) -> Option<Instant> {
-        self.latest.calm.as_ref()?.routine.ends.into_iter().chain(self.lease_is_late_at()).min()
+        let turn = self.latest.tenure.as_ref()?.base.ward.chores_at;
+        [self.latest.calm.as_ref()?.routine.ends, self.lease_is_late_at(), turn].into_iter().flatten().min()
     }
 
     /// Ends the calm, if it is calm. `said`: by `status`, which is news.
@@ -142,21 +144,29 @@ impl Supervisor {
         self.peers.fence.wake(cx.now);
     }
 
-    /// Another node has news. `is_answer`: in the place of its vote. Says whether the calm has ended for that.
-    pub(crate) fn on_news(&mut self, cx: &mut Context<'_>, is_answer: bool) -> bool {
-        let Some(calm) = &mut self.latest.calm else { return false };
-        calm.changed += usize::from(is_answer);
-        self.in_turn(cx, |_| {});
-        self.latest.calm.is_none()
+    /// Another node has news, which a beat will bring. `lacks_vote`: they have come in the place of its vote.
+    pub(crate) fn on_news(&mut self, cx: &mut Context<'_>, lacks_vote: bool) {
+        if let Some(calm) = &mut self.latest.calm {
+            calm.changed += usize::from(lacks_vote);
+            self.in_turn(cx, |_| {});
+        }
     }
 
     /// Changes the tenure by news of another node. Those come for all resources in the same moment, so many act on them in turn.
     pub(super) fn in_turn(&mut self, cx: &mut Context<'_>, change: impl FnOnce(&mut Tenure)) {
-        let can_wait = self.latest.is_one_of_many() && self.latest.calm.as_mut().is_some_and(|calm| calm.puts_off());
+        let can_wait = self.latest.calm.is_some()
+            && self.put_off(cx, Duration::ZERO)
+            && self.latest.calm.as_deref().is_some_and(Calm::has_majority);
         match &mut self.latest.tenure {
             Some(tenure) if can_wait => change(tenure),
             _ => self.in_role(cx, change),
         }
+    }
+
+    /// One of many gets a turn for its news and chores, unless it has one; says whether it is one of many.
+    pub(super) fn put_off(&mut self, cx: &mut Context<'_>, at_least: Duration) -> bool {
+        let ward = self.latest.tenure.as_mut().filter(|_| cx.common.has_many()).map(|tenure| &mut tenure.base.ward);
+        ward.map(|ward| ward.chores_at.get_or_insert_with(|| cx.common.pace.news.join(cx.now + at_least))).is_some()
     }
 
     /// The heartbeat that was planned for `due`. Says whether more has changed than that what is expected may come later.
@@ -174,10 +184,7 @@ impl Supervisor {
             return true;
         }
         calm.routine.due = next_beat(due, now, heartbeat);
-        if calm.has_news && cx.common.pace.may_wake(now) {
-            self.wake(cx, None);
-            return true;
-        }
+
         if calm.beat.is_multiple_of(calm.routine.beats) {
             calm.places.iter().for_each(|place| cx.common.links.repeat(now, *place, id));
         }
@@ -200,8 +207,8 @@ impl Supervisor {
         true
     }
 
-    /// Another node has answered as before to what was repeated at `began`.
-    pub(crate) fn on_same_answer(&mut self, cx: &mut Context<'_>, id: WorkerId, began: Instant) -> Option<()> {
+    /// Another node has voted for what was repeated at `began`.
+    pub(crate) fn on_vote(&mut self, cx: &mut Context<'_>, id: WorkerId, began: Instant) -> Option<()> {
         let calm = self.latest.calm.as_deref_mut()?;
         let held = calm.routine.lease.as_ref()?;
         let (_, votes) = calm.votes.iter_mut().find(|(at, _)| *at == began)?;
@@ -256,18 +263,17 @@ impl Supervisor {
         is_known
     }
 
-    /// Another node says its last beat again; whether the answer is that of the last time.
-    pub(crate) fn on_again(&mut self, cx: &mut Context<'_>, conn: ConnId) -> bool {
-        let Some(said) = self.peers.repeat(conn) else { return false };
+    /// Another node says its last beat again.
+    pub(crate) fn on_again(&mut self, cx: &mut Context<'_>, conn: ConnId) -> Echo {
+        let Some(said) = self.peers.repeat(conn) else { return Echo::Other };
         self.on_said(cx, conn, said);
-        self.peers.is_same(conn)
+        self.peers.take_echo(conn)
     }
 }
 
 impl Calm {
     /// News wait for their turn as long as a majority renews the lease.
-    fn puts_off(&mut self) -> bool {
-        self.has_news = true;
+    fn has_majority(&self) -> bool {
         self.routine.lease.as_ref().is_none_or(|held| self.places.len() + 1 >= held.majority + self.changed + self.lost)
     }
 

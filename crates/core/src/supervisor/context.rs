@@ -64,7 +64,7 @@ impl Context<'_> {
 
     /// Whether a script is told of a complaint. That comes again at the next heartbeat, and a thousand scripts would leave no time for the takeovers.
     pub(crate) fn may_complain(&mut self) -> bool {
-        !self.common.has_many() || self.common.pace.may_tell(self.now)
+        !self.common.has_many() || self.common.pace.complaints.pass(self.now) == self.now
     }
 
     pub(crate) fn new_id(&mut self) -> u64 {

@@ -3,6 +3,7 @@
 
 use alloc::string::ToString;
 
+use super::calm::RESTART_GRACE;
 use super::{Context, Supervisor};
 use crate::guardian::words::Heritage;
 use crate::guardian::words::RESTART_TIME;
@@ -17,6 +18,7 @@ impl Supervisor {
     /// The daemon is about to make way for the next one.
     pub(crate) fn bridge(&mut self, cx: &mut Context<'_>) {
         if self.holds_lease(cx.now) {
+            self.put_off(cx, RESTART_GRACE);
             self.in_role(cx, Tenure::bridge);
         }
     }

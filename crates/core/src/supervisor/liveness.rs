@@ -104,7 +104,7 @@ impl Supervisor {
             self.latest.spared_until = cx.now + grace;
             return;
         }
-        match (!self.latest.acts_as_primary).then(|| cx.common.pace.turn_to_replace(cx.now)) {
+        match (!self.latest.acts_as_primary).then(|| cx.common.pace.replacements.pass(cx.now)) {
             Some(turn) if turn > cx.now => self.latest.spared_until = turn,
             // A daemon that is behind with its work would kill those that have spoken in time, in the midst of their `stop`.
             _ => {

@@ -8,13 +8,14 @@ use crate::lease::counts::Counts;
 use crate::lease::{Ask, Budget, Grant, Voters};
 use crate::pair::is_pair;
 use crate::tenure::Members;
+use crate::types::State;
 
 #[derive(Debug, Default)]
 pub(super) struct Next {
     /// A lease that was won for it.
     pub(super) grant: Option<Grant>,
     /// Its guardian is there already, and is doing this.
-    pub(super) adopted: Option<Is>,
+    pub(super) adopted: Option<(Is, State)>,
     /// The end of the lease that was held last, as the voters were promised.
     pub(super) promised: Option<Budget>,
     /// This node has had the lease since it is primary.

@@ -4,6 +4,7 @@ use alloc::boxed::Box;
 use alloc::string::ToString as _;
 use alloc::vec::Vec;
 
+use super::calm::RESTART_GRACE;
 use super::peers::silence_limit;
 use super::{Context, Supervisor};
 use crate::config::Address;
@@ -78,8 +79,9 @@ impl Supervisor {
             if tenure.shrugs_off(session, &event) {
                 return;
             }
-            if matches!(event, SessionEvent::Failed(_)) {
+            if matches!(event, SessionEvent::Failed(_) | SessionEvent::Dead) {
                 calm.lost += 1;
+                self.put_off(cx, RESTART_GRACE);
                 return self.in_turn(cx, |tenure| tenure.on_session(session, event));
             }
         }

@@ -2,6 +2,7 @@
 
 use alloc::string::{String, ToString};
 
+use super::calm::RESTART_GRACE;
 use super::notice::Freed;
 use super::{Context, Supervisor, standby};
 use crate::config::Address;
@@ -219,7 +220,7 @@ impl Supervisor {
         self.primary = Some(conn);
         self.complaints.clear();
         let primary = self.peers.address(conn).map(ToString::to_string);
-        self.in_role(cx, |tenure| tenure.served_by(primary));
+        self.in_turn(cx, |tenure| tenure.served_by(primary));
     }
 
     /// The tenure asks for the vote of this node.
@@ -277,6 +278,7 @@ impl Supervisor {
         if self.settings.fence.is_some() {
             self.wake(cx, None);
         }
+        self.put_off(cx, RESTART_GRACE);
         self.in_turn(cx, |tenure| tenure.served_by(None));
         let told = self.told_of_release.take();
         if told.is_some_and(|at| cx.now.since(at) < self.settings.heartbeat_interval) {

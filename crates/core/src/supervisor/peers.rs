@@ -23,6 +23,7 @@ use crate::supervisor::context::Context;
 use crate::time::{Duration, Instant};
 use crate::timing::terms;
 use crate::types::{Role, State};
+use crate::wire::bundle::Echo;
 use crate::wire::peer::{Heard, Hello, Said, Welcome};
 
 mod peer;
@@ -31,7 +32,7 @@ mod told;
 mod vote;
 mod voters;
 
-use peer::{PRIMARY_SILENT_BEATS, Peer, Repeats};
+use peer::{PRIMARY_SILENT_BEATS, Peer};
 pub(crate) use peer::{SILENT_BEATS, Word, silence_limit};
 
 /// Connections of one node for one resource: it needs one, and may have left some behind that have not been noticed yet.
@@ -284,7 +285,7 @@ impl Peers {
             votes_kept: 0,
             said: None,
             answered: None,
-            repeats: Repeats::No,
+            echo: None,
         };
         self.sessions.insert(conn, Box::new(peer));
         Ok(())
@@ -406,11 +407,11 @@ impl Peers {
         if release.was_held { News::Released { to_us, reserve } } else { News::Nothing }
     }
 
-    /// A node says its last beat again: what that was. The answer is for [`is_same`](Self::is_same).
+    /// A node says its last beat again: what that was. The answer is for [`take_echo`](Self::take_echo).
     pub(crate) fn repeat(&mut self, conn: ConnId) -> Option<Said> {
         let peer = self.sessions.get_mut(&conn).filter(|peer| peer.is_proven && peer.no_fetch.is_none())?;
         let said = peer.said.clone()?;
-        peer.repeats = Repeats::Asked;
+        peer.echo = Some(Echo::Other);
         Some(said)
     }
 
@@ -440,10 +441,9 @@ impl Peers {
         answered.is_some_and(|answered| answered.is_repeated_by(&heard))
     }
 
-    /// Whether the beat that was repeated has the same answer as the last time. One that waits for a disk has not.
-    pub(crate) fn is_same(&mut self, conn: ConnId) -> bool {
-        let peer = self.sessions.get_mut(&conn);
-        peer.is_some_and(|peer| core::mem::replace(&mut peer.repeats, Repeats::No) == Repeats::Same)
+    /// What came of the beat that was repeated. A vote that waits for a disk is none.
+    pub(crate) fn take_echo(&mut self, conn: ConnId) -> Echo {
+        self.sessions.get_mut(&conn).and_then(|peer| peer.echo.take()).unwrap_or(Echo::Other)
     }
 
     /// A node that has asked for the resource hears with the next answer why it does not get it.
@@ -507,12 +507,14 @@ impl Peers {
         let no_fetch = self.sessions.get_mut(&conn).and_then(|peer| peer.no_fetch.take());
         let heard = Heard { no_fetch, ..self.heard(cx.now, settings, seq, verdict, here) };
         let Some(peer) = self.sessions.get_mut(&conn) else { return };
-        if peer.repeats == Repeats::No {
+        if peer.echo.is_none() {
             let message = heard.encode();
             peer.answered = Some(heard);
             cx.out.push(Action::Tell { conn, message });
         } else if peer.answered.as_ref().is_some_and(|answered| answered.is_repeated_by(&heard)) {
-            peer.repeats = Repeats::Same;
+            peer.echo = Some(Echo::Same);
+        } else if heard.verdict.is_some_and(|verdict| verdict.refused.is_none()) {
+            peer.echo = Some(Echo::Voted);
         }
     }
 

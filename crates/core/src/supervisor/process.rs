@@ -47,7 +47,7 @@ impl Supervisor {
     /// Starts a guardian where there was none. For a primary the operator waits, or those who use the resource.
     pub(super) fn start_in_turn(&mut self, cx: &mut Context<'_>) {
         let at = match self.role {
-            Role::Secondary | Role::Watchdog => cx.common.pace.turn(cx.now),
+            Role::Secondary | Role::Watchdog => cx.common.pace.starts.join(cx.now),
             Role::Init | Role::Primary => cx.now,
         };
         if at > cx.now {

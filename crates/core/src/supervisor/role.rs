@@ -2,6 +2,7 @@
 
 use alloc::string::ToString;
 
+use super::calm::RESTART_GRACE;
 use super::context::Context;
 use super::turn::Turn;
 use super::{Process, Supervisor};
@@ -70,9 +71,10 @@ impl Supervisor {
     }
 
     /// The resource runs here already: goes on with its guardian, and with its lease.
-    fn adopt(&mut self, cx: &mut Context<'_>, Waiting { permit, heritage, runs, is, .. }: Waiting) {
+    fn adopt(&mut self, cx: &mut Context<'_>, Waiting { permit, heritage, runs, is, state, .. }: Waiting) {
         let Permit { epoch, until, budget } = permit;
-        (self.next.force, self.next.promised, self.next.adopted) = (heritage.is_forced, Some(budget), Some(is));
+        (self.next.force, self.next.promised, self.next.adopted) =
+            (heritage.is_forced, Some(budget), Some((is, state)));
         // What was recorded of a pause may be over by now.
         self.lease_until = Some(until).filter(|_| !heritage.is_forced);
         (self.told, self.told_before) = (Role::Primary, Role::Primary);
@@ -87,6 +89,9 @@ impl Supervisor {
         self.set_role(cx, Role::Primary, RoleReason::RunsOn);
         self.previous = Role::Secondary;
         self.is_to_follow_file = self.settings.role_on_start == Role::Watchdog;
+        if state == State::Run {
+            self.put_off(cx, RESTART_GRACE);
+        }
         // It is on its way to nowhere.
         self.turn.end();
         self.exchange_unless_paused(cx);

@@ -11,6 +11,7 @@ use crate::lease::{Budget, Grant, Unasked, Voters};
 use crate::pause::Pause;
 use crate::time::Instant;
 use crate::types::Role;
+use crate::types::State;
 
 /// What the supervisor tells a tenure first: all that it needs to know.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -33,8 +34,8 @@ pub struct Assignment {
     pub is_again: bool,
     /// The node has so many resources that their scripts could be what keeps it busy.
     pub is_one_of_many: bool,
-    /// The guardian has waited for this daemon, and is doing this.
-    pub adopted: Option<Is>,
+    /// The guardian has waited for this daemon, is doing this, and knows that of the resource.
+    pub adopted: Option<(Is, State)>,
 }
 
 impl Assignment {

@@ -129,6 +129,7 @@ impl Base {
         if self.state != new {
             let old = core::mem::replace(&mut self.state, new);
             self.event(Event::StateChanged { old, new });
+            self.ward.chores_at = None;
         }
     }
 }

@@ -49,6 +49,7 @@ impl Base {
     /// What was watched is not as it was: `status` tells what has become of it, unless a call is under way that is followed by one.
     fn look_again(&mut self) {
         self.watch.end();
+        self.ward.chores_at = None;
         if self.ending.is_none() && !self.is_busy() {
             self.call(Hook::Status, "something of it has changed");
         }

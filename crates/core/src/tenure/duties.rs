@@ -101,7 +101,7 @@ impl Tenure {
             self.stand_down();
         }
         if let Duty::Secondary(secondary) = &mut self.duty {
-            secondary.served_by(&mut self.base, primary);
+            secondary.primary = primary;
         }
     }
 

@@ -301,7 +301,9 @@ impl Members {
             self.call_missing(base);
         }
         self.is_inherited &= self.claim.grant().is_some() && self.claim.votes(now) < self.claim.voters().majority();
-        if self.is_inherited {
+        if self.is_inherited
+            && self.list.iter().any(|member| matches!(member.link, Link::Down) || !base.spacing.is_one_of_many())
+        {
             // Nodes that are started again at the same time are back in a moment.
             self.next_beat = self.next_beat.min(now + base.heartbeat() / candidate::HASTE_PARTS);
         }

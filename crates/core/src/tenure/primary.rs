@@ -86,6 +86,7 @@ impl Primary {
         Self {
             next_heartbeat: now,
             originals: lease.is_none().then(|| Secondaries::new(now, &base.resource, replaces)),
+            believed_running: base.state == State::Run,
             is_heir: lease.is_some_and(|part| part.keep_until.is_some()),
             ..Self::default()
         }

@@ -2,6 +2,7 @@
 
 use super::session::SessionId;
 use super::{Duty, SessionEvent, Tenure};
+use crate::hooks::Hook;
 use crate::hooks::{Exit, Outcome};
 use crate::routine::{REST_BEATS, Routine};
 use crate::time::{Duration, Instant};
@@ -50,6 +51,8 @@ impl Tenure {
             (Duty::Watchdog { hears_primary: true }, State::Run) => (None, REST_BEATS),
             _ => return None,
         };
+        // One that waits among the chores is called there.
+        let status = status.filter(|_| !base.is_calling(Hook::Status));
         let (sessions, lease, due) = members.routine(now, base)?;
         let ends = members.calls_again(now, heartbeat).into_iter().chain(base.watch.asks_again(now, heartbeat)).min();
         Some(Routine { sessions, beats, lease, status, status_beats: base.watch.status_beats(heartbeat), due, ends })
@@ -78,6 +81,7 @@ impl Tenure {
         let doubts = said.is_some() || (is_called && status_at <= now);
         if doubts {
             self.base.watch.end();
+            self.base.ward.chores_at = None;
         }
         if doubts || !self.base.spacing.is_one_of_many() {
             self.calm_since = now;

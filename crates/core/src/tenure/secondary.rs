@@ -22,7 +22,9 @@ pub(crate) struct Secondary {
     /// An original that is primary.
     served: Served,
     /// The primary that the supervisor hears, with the lease.
-    primary: Option<String>,
+    pub(super) primary: Option<String>,
+    /// The one that the script knows of. One that was back before that could be told was not away.
+    script_knows: Option<String>,
     /// The `status` under way checks the work of a `stop`, which claimed success or not.
     confirms: Option<bool>,
     /// What `status` said after the last `stop`, when that was not "stopped".
@@ -56,6 +58,7 @@ impl Secondary {
 
     pub(crate) fn on_timer(&mut self, now: Instant, base: &mut Base) {
         self.served.on_timer(now, base);
+        self.tell_of_primary(base);
         if now >= self.next_heartbeat {
             self.next_heartbeat = next_beat(self.next_heartbeat, now, base.heartbeat());
             let is_spared = (self.is_calm() && base.watch.spares_status(now)) || base.spacing.spares_status(now);
@@ -132,16 +135,13 @@ impl Secondary {
         self.served.reconfigure(now, base);
     }
 
-    /// A primary has connected to this node, or is gone.
-    pub(crate) fn served_by(&mut self, base: &mut Base, primary: Option<String>) {
-        let before = core::mem::replace(&mut self.primary, primary);
-        if before == self.primary {
-            return;
-        }
-        if before.is_some() {
+    /// Tells the script that a primary has connected to this node, or is gone.
+    fn tell_of_primary(&mut self, base: &mut Base) {
+        if self.script_knows.take_if(|known| Some(&*known) != self.primary.as_ref()).is_some() {
             base.call(Hook::Disconnect, "connection from the primary lost");
         }
-        if self.primary.is_some() {
+        if self.script_knows != self.primary {
+            self.script_knows.clone_from(&self.primary);
             base.call(Hook::Connect, "a primary has connected");
         }
     }
@@ -164,7 +164,8 @@ impl Secondary {
     }
 
     pub(crate) fn close(&mut self, base: &mut Base) {
-        if self.primary.take().is_some() {
+        self.primary = None;
+        if self.script_knows.take().is_some() {
             base.call(Hook::Disconnect, "connection from the primary closed");
         }
         self.served.close(base);

@@ -19,6 +19,8 @@ pub(crate) struct Ward {
     unsent: Vec<Command>,
     /// Commands wait until then: somebody else may be running the script.
     held_until: Option<Instant>,
+    /// Chores wait until then, or until something else follows them.
+    pub(crate) chores_at: Option<Instant>,
     told_permit: Option<Permit>,
     told_will: Option<Will>,
     told_deadline: Instant,
@@ -37,6 +39,11 @@ struct Sent {
     at: Instant,
     changes_permit: bool,
     commands: Vec<Command>,
+}
+
+/// A hook that changes nothing, and may wait while leases are at stake.
+fn is_chore(command: &Command) -> bool {
+    matches!(command, Command::Run(hook, _) if *hook == Hook::Status || hook.is_notice())
 }
 
 impl Ward {
@@ -107,9 +114,17 @@ impl Ward {
         self.is.is_vital || self.asked_for().any(Hook::ends)
     }
 
-    /// Nothing runs, waits, or was left behind, and it knows all.
+    /// Nothing runs, waits, or was left behind, and it knows all but chores that have their time.
     pub(super) fn is_clear(&self) -> bool {
-        self.is.calls.is_empty() && !self.is.has_left_over && self.unanswered.is_empty() && self.unsent.is_empty()
+        self.is.calls.is_empty() && !self.is.has_left_over && self.unanswered.is_empty() && self.pressing() == 0
+    }
+
+    /// How many of the commands that are not sent cannot wait.
+    fn pressing(&self) -> usize {
+        self.unsent
+            .iter()
+            .rposition(|command| self.chores_at.is_none() || !is_chore(command))
+            .map_or(0, |last| last + 1)
     }
 
     pub(super) fn tell(&mut self, command: Command) {
@@ -147,7 +162,7 @@ impl Ward {
     }
 
     pub(super) fn next_deadline(&self, heartbeat: Duration) -> Option<Instant> {
-        self.asks_at(heartbeat).into_iter().chain(self.held_until).min()
+        self.asks_at(heartbeat).into_iter().chain(self.held_until).chain(self.chores_at).min()
     }
 
     /// What it has to be told at the end of a turn: a new deadline, and a brief.
@@ -164,7 +179,9 @@ impl Ward {
         let changes_permit = told != self.permit && !prolongs;
 
         self.held_until.take_if(|until| now >= *until);
-        let commands = if self.held_until.is_some() { Vec::new() } else { core::mem::take(&mut self.unsent) };
+        self.chores_at.take_if(|at| now >= *at);
+        let later = self.unsent.split_off(if self.held_until.is_some() { 0 } else { self.pressing() });
+        let commands = core::mem::replace(&mut self.unsent, later);
         let will = (self.told_will.as_ref() != Some(&will)).then(|| Box::new(self.told_will.insert(will).clone()));
         let is_due = changes_permit
             || will.is_some()

@@ -17,6 +17,7 @@ pub const MAX_ITEMS: usize = 128;
 /// No item is added to a message beyond so many bytes: half of what a frame may have.
 const FULL_BYTES: usize = 32 << 10;
 
+const ITEM_HEAD_BYTES: usize = 1 + 8 + 4;
 const FIRST_SESSION: &str = "first_session";
 
 /// Adds to a hello, or to its welcome, that bundles follow, in which this conversation has that number.
@@ -36,8 +37,19 @@ pub struct Bundle {
     pub round: u64,
     /// From the caller: these sessions say their last beat again, before any item. In the answer: of those, these would hear something else than last time.
     pub again: Vec<u64>,
+    /// In the answer: of those, these have got the vote all the same.
+    pub voted: Vec<u64>,
     /// What happens in sessions, by their numbers.
     pub items: Vec<(u64, Item)>,
+}
+
+/// What a beat that is repeated would be answered.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Echo {
+    Same,
+    /// Something new, with the vote.
+    Voted,
+    Other,
 }
 
 /// Something happens in a session. Messages are encoded lists.
@@ -63,19 +75,20 @@ impl Item {
 
 impl Bundle {
     /// With as many of these items as fit.
-    pub(crate) fn fill(round: u64, again: Vec<u64>, waiting: &mut VecDeque<(u64, Item)>) -> Self {
+    pub(crate) fn fill(self, waiting: &mut VecDeque<(u64, Item)>) -> Self {
         let mut bytes = 0;
         let fitting = waiting.iter().take(MAX_ITEMS).take_while(|(_, item)| {
             bytes += item.parts().1.len();
             bytes <= FULL_BYTES
         });
         let count = fitting.count().max(1).min(waiting.len());
-        Self { round, again, items: waiting.drain(..count).collect() }
+        Self { items: waiting.drain(..count).collect(), ..self }
     }
 
     /// The message. An item is its kind, its session, the length of its message and that; numbers with their least byte first.
     pub fn encode(&self) -> List {
-        let mut items = Vec::new();
+        let mut items =
+            Vec::with_capacity(self.items.iter().map(|(_, item)| ITEM_HEAD_BYTES + item.parts().1.len()).sum());
         for (session, item) in &self.items {
             let (kind, message) = item.parts();
             items.push(kind);
@@ -83,11 +96,11 @@ impl Bundle {
             items.extend(u32::try_from(message.len()).unwrap_or(u32::MAX).to_le_bytes());
             items.extend_from_slice(message);
         }
-        // There are no empty arrays on the wire.
         List::new()
             .with_u64("round", self.round)
-            .with_some(self.again.first(), |list, _| list.with_u64s("again", &self.again))
-            .with_some(items.first(), |list, _| list.with_u8s("items", &items))
+            .with_u64s("again", &self.again)
+            .with_u64s("voted", &self.voted)
+            .with_u8s("items", &items)
     }
 
     /// Reads it.
@@ -96,12 +109,16 @@ impl Bundle {
     /// What it lacks, or has too much of.
     pub fn decode(list: &List) -> Result<Self, Lacks> {
         let round = list.u64("round").ok_or_else(|| Lacks::field("round"))?;
-        let again = Some(list.u64s("again").unwrap_or_default()).filter(|again| again.len() <= MAX_AGAIN);
+        let sessions = |name| {
+            Some(list.u64s(name).unwrap_or_default().to_vec())
+                .filter(|all| all.len() <= MAX_AGAIN)
+                .ok_or_else(|| Lacks::field(name))
+        };
         let (mut bytes, mut items) = (list.u8s("items").unwrap_or_default(), Vec::new());
         while !bytes.is_empty() {
             items.push(item(&mut bytes).filter(|_| items.len() < MAX_ITEMS).ok_or_else(|| Lacks::field("items"))?);
         }
-        Ok(Self { round, again: again.ok_or_else(|| Lacks::field("again"))?.to_vec(), items })
+        Ok(Self { round, again: sessions("again")?, voted: sessions("voted")?, items })
     }
 }
 

@@ -158,8 +158,8 @@ impl Link {
         {
             let again: Vec<Again> = self.again.drain(..self.again.len().min(MAX_AGAIN)).collect();
             self.last_round += 1;
-            let bundle =
-                Bundle::fill(self.last_round, again.iter().map(|(number, ..)| *number).collect(), &mut self.items);
+            let sessions = again.iter().map(|(number, ..)| *number).collect();
+            let bundle = Bundle { round: self.last_round, again: sessions, ..Bundle::default() }.fill(&mut self.items);
             out.push(Action::SayOnLink(id, bundle.encode()));
             self.unanswered.push_back((self.last_round, again));
             self.silence.get_or_insert((now, now));

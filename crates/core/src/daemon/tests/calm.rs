@@ -235,15 +235,3 @@ fn the_votes_outlast_the_permit_at_every_step_while_a_reload_shortens_the_lease(
     });
     net.assert_undisturbed();
 }
-
-#[test]
-fn many_resources_hear_of_a_lost_witness_in_turn_and_keep_their_leases() {
-    let names: Vec<_> = (0..300).map(|number| alloc::format!("r{number}")).collect();
-    let mut net = Net::calm(&names.iter().map(|name| &**name).collect::<Vec<_>>());
-    let have_heard = |net: &Net| net.told(A).iter().filter(|event| matches!(event, Event::Disconnected { .. })).count();
-    net.kill(C);
-    net.wait(s(1));
-    assert!((1..names.len()).contains(&have_heard(&net)), "{}", have_heard(&net));
-    net.wait(s(4));
-    assert_eq!((have_heard(&net), net.nodes[A].host.running.len()), (names.len(), names.len()));
-}

@@ -35,7 +35,7 @@ fn opened(net: &Net, at: usize) -> usize {
 /// What `b` answers to a message over the link from this node.
 fn answer(net: &mut Net, from: usize, again: Vec<u64>, items: Vec<(u64, Item)>) -> Bundle {
     let (_, conn) = net.links(from, B)[0];
-    net.give(B, Input::Said(conn, Bundle { round: 4711, again, items }.encode()));
+    net.give(B, Input::Said(conn, Bundle { round: 4711, voted: vec![], again, items }.encode()));
     let Some(Action::Tell { message, .. }) = net.nodes[B].log.last() else { panic!("{:?}", net.nodes[B].log) };
     Bundle::decode(message).unwrap()
 }
@@ -199,11 +199,23 @@ fn a_node_that_is_cut_off_is_given_up_after_the_timeout_and_found_when_it_is_bac
 #[test]
 fn a_bundle_with_too_much_is_refused_and_never_made() {
     let closes = vec![(1, Item::Close); MAX_ITEMS + 1];
-    assert!(Bundle::decode(&Bundle { round: 1, again: vec![], items: closes.clone() }.encode()).is_err());
-    assert!(Bundle::decode(&Bundle { round: 1, again: vec![1; MAX_AGAIN + 1], items: vec![] }.encode()).is_err());
+    assert!(
+        Bundle::decode(&Bundle { round: 1, voted: vec![], again: vec![], items: closes.clone() }.encode()).is_err()
+    );
+    assert!(
+        Bundle::decode(&Bundle { round: 1, voted: vec![], again: vec![1; MAX_AGAIN + 1], items: vec![] }.encode())
+            .is_err()
+    );
     for items in [closes, vec![(1, Item::Say(vec![0; 20_000])); 2]] {
         let mut waiting = VecDeque::from(items);
-        assert!(Bundle::decode(&Bundle::fill(1, vec![1; MAX_AGAIN], &mut waiting).encode()).is_ok());
+        assert!(
+            Bundle::decode(
+                &Bundle { again: vec![1; MAX_AGAIN], voted: vec![1; MAX_AGAIN], ..Bundle::default() }
+                    .fill(&mut waiting)
+                    .encode()
+            )
+            .is_ok()
+        );
         assert_eq!(waiting.len(), 1);
     }
 }
@@ -219,8 +231,9 @@ fn bytes() -> impl Strategy<Value = Vec<u8>> {
 fn bundle() -> impl Strategy<Value = Bundle> {
     let number = || prop_oneof![9 => 0..12_u64, 1 => Just(u64::MAX)];
     let item = prop_oneof![bytes().prop_map(Item::Open), bytes().prop_map(Item::Say), Just(Item::Close)];
-    (number(), prop::collection::vec(number(), 0..5), prop::collection::vec((number(), item), 0..6))
-        .prop_map(|(round, again, items)| Bundle { round, again, items })
+    (number(), prop::collection::vec(number(), 0..5), prop::collection::vec((number(), item), 0..6)).prop_map(
+        |(round, again, items)| Bundle { round, voted: again.iter().copied().step_by(2).collect(), again, items },
+    )
 }
 
 fn garbage() -> impl Strategy<Value = List> {

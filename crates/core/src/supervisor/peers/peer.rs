@@ -8,6 +8,7 @@ use crate::pause::Pause;
 use crate::routine::REST_BEATS;
 use crate::time::{Duration, Instant};
 use crate::types::{Role, State};
+use crate::wire::bundle::Echo;
 use crate::wire::peer::{Heard, Said};
 
 /// A node that has connected and says nothing for so many heartbeats (and no less than its `timeout`) is gone: twice as many as a node that
@@ -55,7 +56,8 @@ pub(super) struct Peer {
     /// Its last beat and the answer to it, to which it is held when it repeats it.
     pub(super) said: Option<Said>,
     pub(super) answered: Option<Heard>,
-    pub(super) repeats: Repeats,
+    /// The beat that is being answered is that one again, and gets no other answer than this.
+    pub(super) echo: Option<Echo>,
 }
 
 impl Peer {
@@ -74,17 +76,6 @@ impl Peer {
         let beats = if self.role == Role::Primary { PRIMARY_SILENT_BEATS } else { OTHERS_SILENT_BEATS };
         now.since(self.heard) < settings.heartbeat_interval * beats
     }
-}
-
-/// Whether a beat that is being answered is the last one again, of a calm resource.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Repeats {
-    /// It is a new one, and gets its answer.
-    No,
-    /// Nobody hears the answer; it is not known yet whether it would be another one.
-    Asked,
-    /// It would be the same.
-    Same,
 }
 
 /// What a node said of itself last.

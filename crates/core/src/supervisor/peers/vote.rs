@@ -76,7 +76,10 @@ impl Peers {
         if verdict.refused.is_none() {
             self.fence.voted(&ask.node, ask.epoch, ask.hold);
         }
-        self.tell_verdict(cx, settings, &ask.node, verdict.refused.as_ref());
+        // To read the record takes a moment after each start.
+        if self.voter.is_some() || self.has_looked() {
+            self.tell_verdict(cx, settings, &ask.node, verdict.refused.as_ref());
+        }
         afterwards.into_iter().for_each(|record| _ = self.record(cx, settings, record));
         match record {
             None => self.give(cx, settings, to, verdict, here),

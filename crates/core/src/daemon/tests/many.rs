@@ -1,0 +1,103 @@
+//! Many resources get the same news in the same moment: their leases come first, and their scripts in turn.
+
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use crate::daemon::{Action, Input};
+use crate::event::Event;
+use crate::hooks::Hook;
+use crate::testing::net::{A, B, C, Net, file};
+use crate::testing::{ms, s};
+
+const MANY: usize = 100;
+
+/// All are calm; and their file.
+fn many() -> (Net, String) {
+    let names: Vec<_> = (0..MANY).map(|number| alloc::format!("r{number}")).collect();
+    let names: Vec<_> = names.iter().map(String::as_str).collect();
+    let mut net = Net::calm(&names);
+    net.wait(s(5));
+    net.forget();
+    (net, file(&names))
+}
+
+/// The most that a count grows by in a tenth of a second, during ten seconds.
+fn steepest(net: &mut Net, count: impl Fn(&Net) -> usize) -> usize {
+    let mut last = 0;
+    (0..100)
+        .map(|_| {
+            net.wait(ms(100));
+            count(net) - core::mem::replace(&mut last, count(net))
+        })
+        .max()
+        .unwrap()
+}
+
+#[test]
+fn many_resources_hear_of_a_lost_witness_in_turn_and_keep_their_leases() {
+    let (mut net, _) = many();
+    let have_heard = |net: &Net| net.told(A).iter().filter(|event| matches!(event, Event::Disconnected { .. })).count();
+    net.kill(C);
+    net.wait(ms(1));
+    assert_eq!(net.detail(A, "r99").in_reach, Some(2), "status knows at once");
+    assert!(steepest(&mut net, have_heard) <= 11);
+    assert_eq!(have_heard(&net), MANY);
+    net.assert_undisturbed();
+}
+
+#[test]
+fn the_next_daemon_renews_all_leases_before_it_calls_a_script() {
+    let (mut net, file) = many();
+    net.kill(A);
+    net.wait(ms(100));
+    net.start(A, &file);
+    net.wait(s(2));
+    assert_eq!((net.nodes[A].host.hooks.len(), net.count(A, |action| matches!(action, Action::Check(..)))), (0, 0));
+    assert_eq!(net.detail(B, "r99").runs_on.as_deref(), Some("a"));
+    assert!(steepest(&mut net, |net| net.calls(A, Hook::Connect)) <= 11);
+    assert_eq!(
+        [net.calls(A, Hook::Connect), net.calls(B, Hook::Disconnect), net.calls(C, Hook::Complain)],
+        [MANY, 0, 0]
+    );
+    net.assert_undisturbed();
+}
+
+#[test]
+fn what_has_died_without_a_daemon_is_started_in_its_turn() {
+    let (mut net, file) = many();
+    net.kill(A);
+    net.nodes[A].host.running.remove("r99");
+    net.start(A, &file);
+    net.until(s(5), |net| net.runs(A, "r99"));
+}
+
+#[test]
+fn a_stop_waits_for_no_turn() {
+    let (mut net, file) = many();
+    net.kill(A);
+    net.start(A, &file);
+    net.wait(ms(100));
+    net.give(A, Input::Stop);
+    net.until(ms(500), |net| !net.is_up(A));
+    assert_eq!(net.calls(A, Hook::Stop), MANY);
+}
+
+#[test]
+fn links_that_are_reset_are_back_before_a_script_hears_of_it() {
+    let (mut net, _) = many();
+    net.reset(A);
+    assert!(steepest(&mut net, |net| net.calls(A, Hook::Disconnect)) <= 11);
+    assert_eq!(net.calls(A, Hook::Connect), MANY);
+    net.assert_undisturbed();
+}
+
+#[test]
+fn news_of_all_voters_at_once_cost_no_vote_and_are_fetched_in_turn() {
+    let (mut net, _) = many();
+    [B, C].into_iter().for_each(|at| net.give(at, Input::Room(Err("no space left".into()))));
+    let know =
+        |net: &Net| (0..MANY).filter(|number| !net.detail(A, &alloc::format!("r{number}")).lacking.is_empty()).count();
+    assert!(steepest(&mut net, know) <= 11);
+    assert_eq!(know(&net), MANY);
+    net.assert_undisturbed();
+}
