@@ -1,5 +1,5 @@
 #!/bin/sh
-# exec script of hastmon for a program that goes to the background by itself, on Linux. Most services need no script: an address, a file system, a unit
+# exec script of hastmon for one program, on Linux. Most services need no script: an address, a file system, a unit
 # of systemd and a program in the foreground stand in hastmon.conf as they are (`address`, `filesystem`, `unit`, `process`).
 #
 # hastmon calls it as root, with an event and the name of the resource: service.sh start web. The exit code counts, what it prints goes to the log.
@@ -8,9 +8,11 @@
 # Copy it for each service, set what stands up to the line of dashes, and have it tried where the service does not run: hastmonctl test-exec web
 
 PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin # hastmon may have been started without
-pidfile=/run/webd.pid           # where the program writes its number
+program=/usr/local/bin/webd
+run() { exec "$program" --foreground; }
+background=no                   # yes: it goes to the background by itself, and writes its number into the pidfile
+pidfile=/run/webd.pid
 log=/var/log/webd.log
-run() { webd -p "$pidfile"; }
 answers() { true; }             # a quick question that only a working service answers
 
 # ------------------------------------------------------------------------------------------------------------------
@@ -22,13 +24,18 @@ procs=$groups/hastmon-${HASTMON_NODE:?is not set: call it by hastmonctl test-exe
 
 left() { grep -s . "$procs"; }
 runs() { grep -qsx "$(cat "$pidfile" 2>/dev/null)" "$procs" && answers; }
+begin() {
+    [ "$background" = yes ] && { run; return; }
+    run &
+    echo $! >"$pidfile" && sleep 0.1 # one that ends at once has not started
+}
 
 case $1 in
 start) # changes nothing when it runs; 0 when it works
     runs && exit 0
     "$0" stop "$2" || exit 1 # what hangs, or a crash has left
     # Never with the output of this script: hastmon reads that, and may end before the service does.
-    (mkdir -p "${procs%/*}" && echo 0 >"$procs" && run) </dev/null >>"$log" 2>&1 || { echo "it does not start: see $log"; exit 1; }
+    (mkdir -p "${procs%/*}" && echo 0 >"$procs" && begin) </dev/null >>"$log" 2>&1 || { echo "it does not start: see $log"; exit 1; }
     until runs; do
         left >/dev/null || { echo "it has ended at once: see $log"; exit 1; }
         sleep 0.1

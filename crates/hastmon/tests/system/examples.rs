@@ -106,8 +106,12 @@ fn the_example_says_stopped_when_nothing_is_left_however_it_was_ended() {
         return;
     }
     let script = fs::read_to_string(format!("{ROOT}/examples/service.sh")).unwrap();
-    let settings =
-        [("PATH=", "PATH=DIR:/usr/sbin:/usr/bin:/sbin:/bin"), ("pidfile=", "pidfile=DIR/pid"), ("log=", "log=DIR/log")];
+    let settings = [
+        ("run()", "run() { DIR/webd -p $pidfile; }"),
+        ("background=", "background=yes"),
+        ("pidfile=", "pidfile=DIR/pid"),
+        ("log=", "log=DIR/log"),
+    ];
     let webd = "echo begun; while :; do sleep 0.1; done &\necho $! >\"$2\"\n";
     let example = Example::new(&script, webd, &settings);
     example.is_safe();
@@ -116,6 +120,19 @@ fn the_example_says_stopped_when_nothing_is_left_however_it_was_ended() {
     assert_eq!(example.call("role"), 0);
     // Neither is waited for without end: what is deaf to TERM, and what has ended at once.
     Example::new(&script, &format!("trap '' TERM\n{webd}"), &settings).leaves_nothing(|_| ());
+    let broken = Example::new(&script, "", &settings);
+    executable(&broken.dir.path().join("webd"), "#!/bin/sh\n");
+    assert_eq!(["start", "status"].map(|event| broken.call(event)), [1, 1]);
+}
+
+#[test]
+fn the_example_serves_a_program_that_stays_in_the_foreground() {
+    if are_skipped() {
+        return;
+    }
+    let script = fs::read_to_string(format!("{ROOT}/examples/service.sh")).unwrap();
+    let settings = [("program=", "program=DIR/webd"), ("pidfile=", "pidfile=DIR/pid"), ("log=", "log=DIR/log")];
+    Example::new(&script, "while :; do sleep 0.1; done\n", &settings).is_safe();
     let broken = Example::new(&script, "", &settings);
     executable(&broken.dir.path().join("webd"), "#!/bin/sh\n");
     assert_eq!(["start", "status"].map(|event| broken.call(event)), [1, 1]);
