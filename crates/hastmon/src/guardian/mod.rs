@@ -142,9 +142,10 @@ async fn begin(daemon: OwnedFd) -> io::Result<Option<Box<Life>>> {
     let remains = end_orphan(&setup.charge, notebook.as_ref()).await;
 
     let (mut daemon, sleeper) = (Daemon::new(channel), Sleeper::new(timer.pop())?);
+    let now = clock::now();
     daemon.read_ahead();
     let charge = &setup.charge;
-    let (guardian, first) = new_guardian(charge, daemon.deadline_ahead().max(sleeper.prolonged()), was_killed);
+    let (guardian, first) = new_guardian(now, charge, daemon.deadline_ahead().max(sleeper.prolonged()), was_killed);
     let (news, inbox) = mpsc::channel(MAX_NEWS);
     Ok(Some(Box::new(Life {
         files: Files::new(charge.resource.name.clone(), held, notebook.clone()),
@@ -165,8 +166,13 @@ async fn begin(daemon: OwnedFd) -> io::Result<Option<Box<Life>>> {
 
 /// In a frame of its own, see [`apart`]. The copy has none of the spare room that reading has left in the charge.
 #[inline(never)]
-fn new_guardian(charge: &Charge, prolonged: Option<Instant>, was_killed: bool) -> (Box<Guardian>, Vec<Action>) {
-    Guardian::new(clock::now(), charge.clone(), prolonged, was_killed)
+fn new_guardian(
+    now: Instant,
+    charge: &Charge,
+    prolonged: Option<Instant>,
+    was_killed: bool,
+) -> (Box<Guardian>, Vec<Action>) {
+    Guardian::new(now, charge.clone(), prolonged, was_killed)
 }
 
 /// Ends the call that a worker before this one has left, and notes what is left of it.
@@ -308,6 +314,8 @@ impl Life {
     fn handle(&mut self, told: Option<Instant>, input: Input) {
         if !self.is_over {
             let now = clock::now();
+            // This process may stand still at any instruction: all counts that was said before the clock was read.
+            self.daemon.read_ahead();
             let prolonged = self.daemon.deadline_ahead().or(told).max(self.sleeper.prolonged());
             let actions = self.guardian.handle(now, prolonged, input);
             self.carry_out(actions);

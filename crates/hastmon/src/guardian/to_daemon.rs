@@ -129,10 +129,13 @@ impl Daemon {
         }
     }
 
-    /// The last deadline that waits. After this process has stood still, those before it have passed.
+    /// The end of the last permit that waits. After this process has stood still, those before it have passed.
     pub(super) fn deadline_ahead(&self) -> Option<Instant> {
-        let deadline =
-            |heard: &Heard| if let Some((ToWorker::Deadline(until), _)) = heard { Some(*until) } else { None };
+        let deadline = |heard: &Heard| match &heard.as_ref()?.0 {
+            ToWorker::Deadline(until) => Some(*until),
+            ToWorker::Brief(brief) => Some(brief.permit?.until),
+            _ => None,
+        };
         self.heard.iter().rev().find_map(deadline)
     }
 
@@ -165,8 +168,9 @@ fn shorten(message: &mut FromWorker) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use hastmon_core::guardian::{Account, Parting};
+    use hastmon_core::guardian::{Account, Brief, Parting, Permit};
     use hastmon_core::hooks::{Exit, Finished, Hook, Outcome};
+    use hastmon_core::lease::Budget;
 
     use super::*;
     use crate::ipc::pair;
@@ -186,6 +190,26 @@ mod tests {
         daemon.tell(FromWorker::Farewell(Parting::Done));
         tokio::time::timeout(Duration::from_secs(60), daemon.talk()).await.expect("it is noticed");
         assert!(matches!(daemon.next(), Some(None)) && daemon.is_gone());
+    }
+
+    #[tokio::test]
+    async fn of_all_that_waits_the_last_permit_counts_whether_it_is_longer_or_shorter() {
+        let (mut daemon, theirs) = connected();
+        let budget = Budget { span: RETRY, kills: false };
+        let brief = |until| {
+            ToWorker::Brief(Brief { permit: Some(Permit { epoch: Some(1), until, budget }), ..Brief::default() })
+        };
+        let [first, second, third] = [1, 2, 3].map(Instant::from_nanos);
+        for (message, counts) in [
+            (ToWorker::Deadline(first), first),
+            (brief(third), third),
+            (brief(second), second),
+            (ToWorker::LookAgain, second),
+        ] {
+            theirs.try_send(&message).unwrap();
+            daemon.read_ahead();
+            assert_eq!(daemon.deadline_ahead(), Some(counts));
+        }
     }
 
     #[tokio::test]
