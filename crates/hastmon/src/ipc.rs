@@ -64,7 +64,7 @@ pub(crate) enum ToWorker {
     RenewLock(bool),
     /// Something is not as it was that nobody watches: it looks, though what it watches is quiet.
     LookAgain,
-    /// Protocol 0: copies of the two connections to a secondary come with this packet.
+    /// Protocol 0: a secondary gets a heartbeat. Copies of the two connections come with this packet.
     Secondary,
 }
 

@@ -65,6 +65,13 @@ struct Teller {
 }
 
 impl Teller {
+    /// Gives the worker copies of the connections to a secondary.
+    async fn lend(&self, both: [&TcpStream; 2]) {
+        if let [Ok(asks), Ok(answers)] = both.map(|stream| stream.as_fd().try_clone_to_owned()) {
+            let _ = self.news.send(News::Lent(self.worker, [asks, answers])).await;
+        }
+    }
+
     async fn tell(&self, input: OriginalInput) {
         // The loop that hears the news ends only with the process.
         let _ = self.news.send(News::Input(Input::Original(self.worker, input))).await;
@@ -131,7 +138,7 @@ impl Sessions {
             let event = match Box::pin(caller.shake_hands(priority)).await {
                 Ok(Shaken::Connected(asks, answers)) => {
                     let mut lent = Lent { both: [asks, answers], news };
-                    lent.pass_on().await;
+
                     news.tell(OriginalInput::Link(link, SessionEvent::Up)).await;
                     SessionEvent::Failed(hold(link, &mut lent.both, unsent, news).await.to_string())
                 }
@@ -177,14 +184,6 @@ impl Sessions {
 struct Lent<'a> {
     both: [TcpStream; 2],
     news: &'a Teller,
-}
-
-impl Lent<'_> {
-    async fn pass_on(&self) {
-        if let [Ok(asks), Ok(answers)] = self.both.each_ref().map(|stream| stream.as_fd().try_clone_to_owned()) {
-            let _ = self.news.news.send(News::Lent(self.news.worker, [asks, answers])).await;
-        }
-    }
 }
 
 impl Drop for Lent<'_> {
@@ -308,12 +307,14 @@ async fn hold(
     mut unsent: Unsent<List>,
     news: &Teller,
 ) -> NetError {
-    let (mut asks_read, mut asks_write) = asks.split();
     let mut reader = MessageReader::new(NETWORK_LIMIT);
     let mut listener = MessageReader::new(NETWORK_LIMIT);
     loop {
         let step = tokio::select! {
-            Some(message) = unsent.recv() => send(&mut asks_write, &message, NETWORK_LIMIT).await,
+            Some(message) = unsent.recv() => {
+                news.lend([asks, answers]).await;
+                send(asks, &message, NETWORK_LIMIT).await
+            }
             answer = reader.next(answers) => match answer.and_then(|list| Ok(Answer::decode(&list)?)) {
                 Ok(Answer::Heartbeat { seq, state }) => {
                     news.tell(OriginalInput::Link(link, SessionEvent::Answer { seq, state })).await;
@@ -323,7 +324,7 @@ async fn hold(
                 Err(error) => Err(error),
             },
             // Nothing is due here: this only notices at once that the other side has closed it.
-            said = listener.next(&mut asks_read) => Err(said.map_or_else(|error| error, |_| NetError::OutOfTurn("a message"))),
+            said = listener.next(asks) => Err(said.map_or_else(|error| error, |_| NetError::OutOfTurn("a message"))),
         };
         if let Err(error) = step {
             return error;

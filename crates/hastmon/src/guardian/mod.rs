@@ -223,11 +223,12 @@ impl Life {
         while !self.is_over {
             let deadline = self.guardian.next_deadline();
             let look = self.daemon.is_gone().then(|| clock::now() + LOOK_ALONE_EVERY);
+            let beat = self.secondaries.beat(&self.guardian, self.daemon.is_gone());
             let (input, caller) = tokio::select! {
                 () = self.daemon.talk() => (None, None),
                 Some(input) = self.inbox.recv() => (Some(*input), None),
                 caller = caller(self.files.door()) => (Some(Input::Timer), Some(caller)),
-                () = self.sleeper.until(deadline.into_iter().chain(look).min(), self.guardian.permit_ends()) => (Some(Input::Timer), None),
+                () = self.sleeper.until(deadline.into_iter().chain(look).chain(beat).min(), self.guardian.permit_ends()) => (Some(Input::Timer), None),
             };
             // After this process has stood still, what the daemon has done for it meanwhile counts before the time.
             self.daemon.read_ahead();
@@ -279,7 +280,6 @@ impl Life {
 
     fn hear(&mut self, heard: Heard) {
         let Some((message, mut with)) = heard else {
-            self.secondaries.beat(self.guardian.resource().heartbeat_interval);
             return self.handle(None, Input::DaemonGone);
         };
         match message {
@@ -300,7 +300,7 @@ impl Life {
             }
             // What its parts have noted may be gone as well: whoever looks at them notes it again.
             ToWorker::RenewLock(is_told) if self.files.renew(is_told) => self.look_again(),
-            ToWorker::Secondary => self.secondaries.keep(with),
+            ToWorker::Secondary => self.secondaries.keep(with, self.guardian.resource().heartbeat_interval),
             ToWorker::LookAgain => self.look_again(),
             ToWorker::RenewLock(_) | ToWorker::Setup(_) => {}
         }

@@ -1,42 +1,63 @@
-//! Protocol 0 has no lease: a secondary takes over when its primary is silent. So the guardian has copies of its daemon's connections to the
-//! secondaries, and beats over them while it stops the resource without a daemon. It makes no connection, and heeds no answer.
+//! Protocol 0 has no lease: a secondary takes over when its primary is silent. With each heartbeat the daemon gives the guardian a copy of the
+//! connections. When the next one stays out, because the daemon is dead or hangs, the guardian beats in its place until the resource is stopped.
+//! It makes no connection, and heeds no answer.
 
 use std::os::fd::OwnedFd;
 use std::time::Duration;
 
+use hastmon_core::guardian::Guardian;
+use hastmon_core::time::Instant;
 use hastmon_core::types::State;
 use hastmon_core::wire::frame::{self, NETWORK_LIMIT, Version};
 use hastmon_core::wire::session::Heartbeat;
-use rustix::net::{RecvFlags, SendFlags, recv, send};
+use rustix::net::{RecvFlags, SendFlags, getpeername, getsockname, recv, send};
+
+use crate::os::clock;
 
 /// Answers are thrown away in pieces of this size, one for each heartbeat: it holds several.
 const ANSWER_BYTES: usize = 512;
 const AT_ONCE: SendFlags = SendFlags::DONTWAIT.union(SendFlags::NOSIGNAL);
 
-/// For each secondary the connection on which it is asked, and the one on which it answers.
-#[derive(Debug, Default)]
-pub(super) struct Secondaries(Vec<[OwnedFd; 2]>);
+/// A heartbeat of the daemon may be late by this part of the interval. A secondary bears a whole one.
+const LATE_PARTS: u32 = 4;
 
-impl Secondaries {
-    /// Keeps those of one more, and drops those that the daemon has shut down.
-    pub(super) fn keep(&mut self, both: Vec<OwnedFd>) {
-        self.0.retain(|[asks, _]| send(asks, &[], AT_ONCE).is_ok());
-        self.0.extend(<[OwnedFd; 2]>::try_from(both));
-    }
+/// The secondaries that the daemon has beaten to.
+#[derive(Default)]
+pub(super) struct Secondaries(Vec<Secondary>);
 
-    /// The daemon is gone: beats from now until this process ends.
-    pub(super) fn beat(&mut self, interval: Duration) {
-        self.0.drain(..).for_each(|both| _ = tokio::task::spawn_local(beat(both, interval)));
-    }
+struct Secondary {
+    asks: OwnedFd,
+    answers: OwnedFd,
+    due: Instant,
 }
 
-async fn beat([asks, answers]: [OwnedFd; 2], interval: Duration) {
-    for seq in 1.. {
-        let beat = frame::encode(Version::V0, &Heartbeat { state: State::Stopping, seq }.encode(), NETWORK_LIMIT);
-        if !beat.is_ok_and(|bytes| send(&asks, &bytes, AT_ONCE) == Ok(bytes.len())) {
-            return;
+impl Secondaries {
+    /// The daemon has just beaten over these. Drops the copies before, and what it has shut down.
+    pub(super) fn keep(&mut self, both: Vec<OwnedFd>, interval: Duration) {
+        let Ok([asks, answers]) = <[OwnedFd; 2]>::try_from(both) else { return };
+        let ends = |socket: &OwnedFd| (getsockname(socket), getpeername(socket));
+        self.0.retain(|old| ends(&old.asks) != ends(&asks) && send(&old.asks, &[], AT_ONCE).is_ok());
+        self.0.push(Secondary { asks, answers, due: clock::now() + interval + interval / LATE_PARTS });
+    }
+
+    /// Beats where that is due, and says when it is next. Without `is_alone` the answers are left for the daemon.
+    #[inline(never)]
+    pub(super) fn beat(&mut self, guardian: &Guardian, is_alone: bool) -> Option<Instant> {
+        // When no `stop` is tried any more, another node has to go on.
+        if guardian.has_stopped() || guardian.permit_ends().or(guardian.next_deadline()).is_none() {
+            return None;
         }
-        tokio::time::sleep(interval).await;
-        let _ = recv(&answers, &mut [0; ANSWER_BYTES], RecvFlags::DONTWAIT);
+        let now = clock::now();
+        let state = if is_alone || guardian.permit_ends().is_none() { State::Stopping } else { State::Run };
+        for secondary in self.0.iter_mut().filter(|secondary| now >= secondary.due) {
+            secondary.due = now + guardian.resource().heartbeat_interval;
+            if is_alone {
+                let _ = recv(&secondary.answers, &mut [0; ANSWER_BYTES], RecvFlags::DONTWAIT);
+            }
+            // A daemon that wakes takes no answer to a number that it has not sent.
+            let beat = frame::encode(Version::V0, &Heartbeat { state, seq: 1 }.encode(), NETWORK_LIMIT);
+            let _ = beat.map(|bytes| send(&secondary.asks, &bytes, AT_ONCE));
+        }
+        self.0.iter().map(|secondary| secondary.due).min()
     }
 }

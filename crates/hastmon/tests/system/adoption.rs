@@ -240,3 +240,13 @@ fn among_originals_nobody_takes_over_while_a_worker_without_a_daemon_stops() {
         lab.assert_never_two();
     }
 }
+
+#[test]
+fn among_originals_nobody_takes_over_while_the_worker_of_a_frozen_daemon_stops() {
+    let lab = Plan::new(&["a", "b", "w"]).set("stop_timeout", "60").loopback();
+    lab.run_standard();
+    lab.before("a", "stop", "sleep 10");
+    process::freeze(lab.pid("a"));
+    lab.wait_status("b", "primary", "run");
+    lab.assert_never_two();
+}
