@@ -1,5 +1,6 @@
 //! The names of files that belong to a resource or to a daemon. Decides nothing else.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use sha2::{Digest, Sha256};
@@ -41,6 +42,22 @@ pub(crate) fn beside(lock: &Path, what: &str) -> PathBuf {
 /// The pidfile or lock to which a file belongs, if [`beside`] has made its name.
 pub(crate) fn owner_of(path: &Path) -> Option<PathBuf> {
     Some(path.with_file_name(path.file_name()?.to_str()?.rsplit_once('~')?.0))
+}
+
+/// Beside the pidfile, named after it and the resource.
+pub(crate) fn lock_path(pidfile: &Path, resource: &str) -> PathBuf {
+    let mut name = pidfile.as_os_str().to_os_string();
+    name.push(".");
+    name.push(file_name(resource));
+    name.into()
+}
+
+/// The locks of all workers that were started for this pidfile and have left a file of some kind, whatever their resources.
+pub(crate) fn locks_beside(pidfile: &Path) -> BTreeSet<PathBuf> {
+    let start = lock_path(pidfile, "").into_os_string();
+    let files = pidfile.parent().and_then(|directory| std::fs::read_dir(directory).ok()).into_iter().flatten();
+    let locks = files.filter_map(|file| owner_of(&file.ok()?.path()));
+    locks.filter(|lock| lock.as_os_str().as_encoded_bytes().starts_with(start.as_encoded_bytes())).collect()
 }
 
 #[cfg(test)]

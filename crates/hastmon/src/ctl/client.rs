@@ -296,7 +296,7 @@ fn connect(path: &Path, patience: Duration) -> Result<UnixStream, ControlError> 
         };
         has_died |= source.kind() == io::ErrorKind::ConnectionRefused;
         if !has_died || clock::now().since(began) >= patience {
-            let why = why_unreachable(&source, || how_to_start(OPTIONS.get().map_or("", String::as_str)));
+            let why = why_unreachable(&source, || how_to_start(OPTIONS.get().map_or("", String::as_str), path));
             return Err(ControlError::Unreachable { path: path.into(), why });
         }
         thread::sleep(TRY_EVERY);
@@ -402,6 +402,6 @@ mod tests {
         drop(std::os::unix::net::UnixListener::bind(&path).unwrap());
         let killed = why(&path);
         assert!(killed.contains("for the rest of its lease") && killed.ends_with(": hastmon -c x -n a"), "{killed}");
-        assert_eq!(how_to_start(" -c x -n a"), "hastmon -c x -n a");
+        assert_eq!(how_to_start(" -c x -n a", Path::new("/nowhere")), "hastmon -c x -n a");
     }
 }

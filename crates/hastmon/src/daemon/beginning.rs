@@ -1,5 +1,7 @@
 //! The start of the main daemon: all that its loop needs is opened, or it says why not and ends with the exit code for that.
 
+mod trail;
+
 use std::cell::RefCell;
 use std::io;
 use std::path::Path;
@@ -13,6 +15,7 @@ use hastmon_core::succession::Found;
 use tokio::sync::{Notify, mpsc};
 use tokio::task::LocalSet;
 
+use self::trail::Trail;
 use super::forks::Forks;
 use super::notify::Notifier;
 use super::sockets::{SocketError, Sockets, listen_addresses};
@@ -140,12 +143,10 @@ fn start(args: &DaemonArgs, readiness: Option<Readiness>) -> Result<(), StartErr
     let mut config = source.load()?;
     let listen = listen_addresses(&config.listen)?;
     let limit = process::raise_descriptor_limit()?;
-    // Before the directory changes.
-    let pidfile_path = std::path::absolute(&args.pidfile)?;
     let pidfile = Rc::new(RefCell::new(acquire_pidfile(&args.pidfile, LONGEST_END)?));
-    let files = Files::new(Rc::clone(&pidfile));
     let statedir_wanted = args.statedir.is_none().then(|| config.statedir.clone());
     let (store, found) = open_store(args, &mut config)?;
+    let trail = Trail::follow(pidfile.borrow().path(), store.directory(), &config.control);
     let peers = if args.legacy_peers { PeerProtocol::Legacy } else { PeerProtocol::Lease };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let run = async {
@@ -153,12 +154,8 @@ fn start(args: &DaemonArgs, readiness: Option<Readiness>) -> Result<(), StartErr
         let signals = Signals::new()?;
         process::default_signals_for_children();
         let sockets = Sockets::open(&config, &listen, None)?;
-        let manager = Manager::find();
-        match readiness {
-            Some(readiness) => readiness.ready().map_err(StartError::Background)?,
-            None => log::to_place_of_loop(true)?,
-        }
-        manager.ready();
+        trail.note_options(args);
+        let manager = say_ready(readiness)?;
         let ((news, others), (urgent, first)) = (mpsc::channel(MAX_NEWS), mpsc::channel(MAX_NEWS));
         let history = events::start_history(news.clone(), &store, config.history_bytes)?;
         // After the threads that need not be in time, before the one that writes the votes.
@@ -170,7 +167,7 @@ fn start(args: &DaemonArgs, readiness: Option<Readiness>) -> Result<(), StartErr
             ::log::warn!("realtime on: {why}; without it a busy machine may look like a dead one to the others");
         }
         let events = Events::new(history, Notifier::new(news.clone(), Rc::clone(&starter)));
-        let feeder = Feeder::new(news.clone(), args, &pidfile_path, Rc::clone(&starter));
+        let feeder = Feeder::new(news.clone(), args, &trail.workers, Rc::clone(&starter));
         let manner = manner(args, limit.inherited);
         let checks = Checks::new(news.clone(), manner, Rc::clone(&starter));
         let forks = Forks::new(Rc::clone(&starter), again, manager.restarts(), config.realtime);
@@ -184,10 +181,10 @@ fn start(args: &DaemonArgs, readiness: Option<Readiness>) -> Result<(), StartErr
             callers: Callers::new(urgent.clone(), sockets, limit.now),
             fences: Fences::new(news.clone(), Rc::clone(&starter), resolver.clone()),
             starter,
-            workers: Workers::new(news.clone(), manner, pidfile_path, forks, config.realtime),
+            workers: Workers::new(news.clone(), manner, trail.workers.clone(), forks, config.realtime),
             checks,
             feeder,
-            files,
+            files: Files::new(Rc::clone(&pidfile), trail.workers.clone()),
             roles: None,
             originals: Originals::new(urgent.clone()),
             links: Links::new(urgent.clone(), resolver.clone()),
@@ -209,7 +206,19 @@ fn start(args: &DaemonArgs, readiness: Option<Readiness>) -> Result<(), StartErr
     if let Some(Err(error)) = Rc::into_inner(pidfile).map(|pidfile| pidfile.into_inner().remove()) {
         ::log::warn!("{error}");
     }
+    trail.end();
     end
+}
+
+/// Whoever has started this process hears that it answers from now on.
+fn say_ready(readiness: Option<Readiness>) -> Result<Manager, StartError> {
+    let manager = Manager::find();
+    match readiness {
+        Some(readiness) => readiness.ready().map_err(StartError::Background)?,
+        None => log::to_place_of_loop(true)?,
+    }
+    manager.ready();
+    Ok(manager)
 }
 
 /// How this process and those that it starts behave.

@@ -19,18 +19,20 @@ const LOOK_EVERY: Duration = Duration::from_secs(30);
 /// When they are looked at, and what was told of them.
 pub(super) struct Files {
     pidfile: Rc<RefCell<Pidfile>>,
+    /// The pidfile beside which the workers and the roles are: this one, or that of an earlier daemon.
+    found_by: PathBuf,
     due: Instant,
     /// Why one of them cannot be made again.
     told: Option<String>,
 }
 
 impl Files {
-    pub(super) fn new(pidfile: Rc<RefCell<Pidfile>>) -> Self {
-        Self { pidfile, due: clock::now() + LOOK_EVERY, told: None }
+    pub(super) fn new(pidfile: Rc<RefCell<Pidfile>>, found_by: PathBuf) -> Self {
+        Self { pidfile, found_by, due: clock::now() + LOOK_EVERY, told: None }
     }
 
     pub(super) fn pidfile(&self) -> PathBuf {
-        self.pidfile.borrow().path().to_owned()
+        self.found_by.clone()
     }
 
     /// Another daemon follows.

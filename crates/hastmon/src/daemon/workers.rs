@@ -6,7 +6,7 @@ mod search;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::os::fd::OwnedFd;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::rc::Rc;
 
 use hastmon_core::config::{Config, Resource};
@@ -26,7 +26,7 @@ use super::News;
 use super::forks::Forks;
 use super::pulse::Pulse;
 use super::starts::Starts;
-use crate::file_name::{file_name, owner_of};
+use crate::file_name::{lock_path, locks_beside};
 use crate::ipc::{Manner, Setup, ToWorker, worker_title};
 use crate::leftover;
 use crate::os::pidfile::{self, Pidfile};
@@ -285,20 +285,4 @@ impl Workers {
         self.running.remove(&id);
         self.pulse.hasten();
     }
-}
-
-/// Beside the pidfile, named after it and the resource.
-fn lock_path(pidfile: &Path, resource: &str) -> PathBuf {
-    let mut name = pidfile.as_os_str().to_os_string();
-    name.push(".");
-    name.push(file_name(resource));
-    name.into()
-}
-
-/// The locks of all workers that were started for this pidfile and have left a file of some kind, whatever their resources.
-fn locks_beside(pidfile: &Path) -> BTreeSet<PathBuf> {
-    let start = lock_path(pidfile, "").into_os_string();
-    let files = pidfile.parent().and_then(|directory| std::fs::read_dir(directory).ok()).into_iter().flatten();
-    let locks = files.filter_map(|file| owner_of(&file.ok()?.path()));
-    locks.filter(|lock| lock.as_os_str().as_encoded_bytes().starts_with(start.as_encoded_bytes())).collect()
 }

@@ -250,3 +250,39 @@ fn among_originals_nobody_takes_over_while_the_worker_of_a_frozen_daemon_stops()
     lab.wait_status("b", "primary", "run");
     lab.assert_never_two();
 }
+
+#[test]
+fn a_daemon_with_another_pidfile_finds_the_workers_and_so_does_the_one_after_it() {
+    let lab = plan().loopback();
+    lab.run_standard();
+    let worker = worker(&lab);
+    for name in ["second", "third"] {
+        lab.kill("a");
+        lab.spawn_with("a", &["-P", lab.node_dir("a").join(name).to_str().unwrap()]);
+        wait_for("it answers", || lab.ctl("a", &["status"]).code == 0);
+        assert_goes_on(&lab, worker);
+    }
+    assert_eq!((lab.stop("a"), lab.running("a"), lab.pidfile("a").exists()), (0, 0, false));
+}
+
+#[test]
+fn a_daemon_with_a_copy_of_the_state_directory_leaves_the_workers_of_the_original_alone() {
+    let lab = plan().set("lease", "600").loopback();
+    lab.run_standard();
+    let worker = worker(&lab);
+    lab.kill("a");
+    lab.stop("w");
+    fs::copy(lab.state_dir("a").join("workers"), lab.state_dir("w").join("workers")).unwrap();
+    lab.start("w");
+    assert!(lab.res("w").worker != Some(worker) && door(&lab.node_dir("a")).is_some());
+}
+
+#[test]
+fn who_has_to_start_the_daemon_is_told_the_options_of_the_last_one() {
+    let lab = plan().loopback();
+    lab.start("a");
+    lab.kill("a");
+    let told = lab.ctl("a", &["status"]).stderr;
+    let options = format!(" -P {} -s {}\n", lab.pidfile("a").display(), lab.state_dir("a").display());
+    assert!(told.ends_with(&options), "{told}");
+}

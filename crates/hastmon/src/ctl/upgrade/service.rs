@@ -5,6 +5,9 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::OnceLock;
 
+use crate::file_name::beside;
+use crate::note;
+
 /// There is systemd as process 1 (sd_booted(3)).
 pub(crate) const SYSTEMD: &str = "/run/systemd/system";
 /// The rc.d script of FreeBSD.
@@ -120,14 +123,12 @@ pub(super) fn version_of(program: &Path) -> io::Result<String> {
 
 /// What to type to start the daemon here. A daemon that is started beside its service is unknown to the service manager, which is asked once.
 /// `options`: what it needs where it is another one than that of the service.
-pub(crate) fn how_to_start(options: &str) -> String {
-    static FOUND: OnceLock<&str> = OnceLock::new();
-    match options {
-        "" => {
-            FOUND.get_or_init(|| Service::find().ok().flatten().map_or("hastmon", |service| service.start)).to_string()
-        }
-        options => format!("hastmon{options}"),
-    }
+/// `control`: its control socket, beside which the last one has noted its other options.
+pub(crate) fn how_to_start(options: &str, control: &Path) -> String {
+    static FOUND: OnceLock<Option<&str>> = OnceLock::new();
+    let service = options.is_empty().then(|| *FOUND.get_or_init(|| Some(Service::find().ok()??.start))).flatten();
+    let (noted, _) = note::read(&beside(control, "options")).unwrap_or_default();
+    service.map_or_else(|| format!("hastmon{options}{noted}"), str::to_string)
 }
 
 #[cfg(test)]
