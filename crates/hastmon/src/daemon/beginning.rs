@@ -18,7 +18,7 @@ use tokio::task::LocalSet;
 use self::trail::Trail;
 use super::forks::Forks;
 use super::notify::Notifier;
-use super::sockets::{SocketError, Sockets, listen_addresses};
+use super::sockets::{SocketError, Sockets, listen_addresses_soon};
 use super::{
     Callers, Checks, Events, Feeder, Fences, Files, Inbox, Links, MAX_NEWS, Originals, Shell, Signals, Votes, Workers,
     events, looks,
@@ -141,7 +141,6 @@ fn start(args: &DaemonArgs, readiness: Option<Readiness>) -> Result<(), StartErr
     let again = forker::start_again(args.foreground)?;
     let source = Source::new(&args.common)?;
     let mut config = source.load()?;
-    let listen = listen_addresses(&config.listen)?;
     let limit = process::raise_descriptor_limit()?;
     let pidfile = Rc::new(RefCell::new(acquire_pidfile(&args.pidfile, LONGEST_END)?));
     let statedir_wanted = args.statedir.is_none().then(|| config.statedir.clone());
@@ -153,6 +152,7 @@ fn start(args: &DaemonArgs, readiness: Option<Readiness>) -> Result<(), StartErr
         // First: a signal to read the configuration again must not end what has just begun.
         let signals = Signals::new()?;
         process::default_signals_for_children();
+        let listen = listen_addresses_soon(&config.listen, &found.names).await?;
         let sockets = Sockets::open(&config, &listen, None)?;
         trail.note_options(args);
         let manager = say_ready(readiness)?;

@@ -1,19 +1,23 @@
 //! The sockets that the daemon is called on, opened at its start and beside those in use when they move. Opens; decides nothing.
 
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs as _};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs as _, UdpSocket};
 use std::rc::Rc;
+use std::time::Duration;
 
 use hastmon_core::config::{Address, Config, Host};
+use hastmon_core::names::Names;
 use rustix::net::sockopt::{set_ipv6_v6only, set_socket_reuseport};
 use tokio::net::{TcpListener, TcpSocket};
 
 use super::control_socket::{ControlError, ControlSocket};
 use crate::net::{is_of, limit_segments};
-use crate::os::sysexits;
+use crate::os::{sysexits, thread};
 
 /// Connections that the kernel keeps until they are accepted: as many as it does for anybody by default.
 pub(super) const BACKLOG: u32 = 1024;
+/// A name service that works has answered after this time.
+const LOOK_UP_TIME: Duration = Duration::from_millis(100);
 
 /// Where the daemon can be reached.
 #[derive(Clone, Debug)]
@@ -64,6 +68,18 @@ pub(super) fn listen_addresses(listen: &Address) -> Result<Vec<SocketAddr>, Sock
         if found.is_empty() { none() } else { Ok(found) }
     });
     found.map_err(|source| SocketError::Listen { address: listen.to_string(), source })
+}
+
+/// The same at the start, while leases run out: unless the name service answers at once, what it has said last counts, if this host still has that address.
+pub(super) async fn listen_addresses_soon(listen: &Address, names: &Names) -> Result<Vec<SocketAddr>, SocketError> {
+    let Host::Name(name) = &listen.host else { return listen_addresses(listen) };
+    let is_here = |ip: &&IpAddr| is_of(listen.family, ip) && UdpSocket::bind((**ip, 0)).is_ok();
+    let Some(known) = names.get(name).unwrap_or_default().iter().find(is_here) else { return listen_addresses(listen) };
+    let wanted = listen.clone();
+    match tokio::time::timeout(LOOK_UP_TIME, thread::run("look-up", move || listen_addresses(&wanted))).await {
+        Ok(Ok(Ok(found))) => Ok(found),
+        _ => Ok(vec![SocketAddr::new(*known, listen.port)]),
+    }
 }
 
 impl Sockets {

@@ -211,3 +211,19 @@ fn nodes_are_reached_whose_names_have_addresses_of_ipv6_alone() {
     lab.start_all();
     wait_well(&lab);
 }
+
+#[test]
+fn a_restart_does_not_wait_for_the_name_in_listen() {
+    let Some(plan) = Plan::new(&NODES).lease().own_names() else { return };
+    let lab = plan.loopback();
+    let listen = format!("listen tcp4://{}:", lab.ip("a"));
+    lab.write_config(&lab.standard_config().replace(&listen, "friends a.test listen tcp4://a.test:"));
+    lab.write_names(&names(&lab), "");
+    lab.run_standard();
+    let name_service = Hanging::start(&lab);
+    name_service.serve(&lab);
+    lab.kill("a");
+    lab.start("a");
+    stays(LONG_ENOUGH, "it runs on", || lab.running("a") == 1);
+    assert_eq!(lab.count("a", "stop res"), 0);
+}
