@@ -603,6 +603,19 @@ pub enum Event {
         #[serde(rename = "for_ms", with = "as_ms")]
         span: Duration,
     },
+    /// The main daemon has made way for the next one.
+    #[error("the main daemon has left: {}", words::without_daemon(*.span))]
+    DaemonLeft {
+        /// The resource runs on for so long at most; zero: the worker ends.
+        #[serde(rename = "for_ms", with = "as_ms")]
+        span: Duration,
+    },
+    /// The main daemon was killed for its silence.
+    #[error("hastmon has hung while its leases ran out, and was killed so that the next one renews them")]
+    DaemonHung,
+    /// A daemon that starts finds a resource running that is not in its file.
+    #[error("the file has it no more since hastmon was started again: stopping it")]
+    Removed,
     /// A worker process runs.
     #[error("worker started (pid {pid})")]
     WorkerStarted {

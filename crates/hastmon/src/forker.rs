@@ -9,11 +9,13 @@ use std::ffi::OsString;
 use std::io;
 use std::os::fd::OwnedFd;
 use std::os::unix::process::ExitStatusExt;
+use std::path::{Path, PathBuf};
 use std::process::{ExitCode, ExitStatus};
 use std::thread;
 use std::time::Duration;
 
 use fork::{Fork, fork};
+use hastmon_core::event::Event;
 use hastmon_core::hooks::Exit;
 use hastmon_core::time::{Instant, Told, look_after};
 use rustix::process::{Pid, Signal, WaitOptions, getppid, kill_process, setpgid, waitpid};
@@ -57,15 +59,16 @@ pub(crate) type Ended = Option<Exit>;
 /// Runs this process as a forker, to its end; in each child as a worker, to its end. The main daemon is at the other end of standard input.
 pub fn main() -> ExitCode {
     title::set_short_name();
-    // The room for the title comes last.
-    let mut again: Vec<OsString> = std::env::args_os().skip(1).collect();
+    // The pidfile comes first, the room for the title last.
+    let pidfile = PathBuf::from(std::env::args_os().nth(1).unwrap_or_default());
+    let mut again: Vec<OsString> = std::env::args_os().skip(2).collect();
     again.pop();
     let began = clock::now();
     match serve() {
         Ok(End::Worker(channel)) => guardian::main(channel),
         Ok(End::DaemonDied) if again.is_empty() => ExitCode::SUCCESS,
         Ok(End::Farewell) => ExitCode::SUCCESS,
-        Ok(end @ (End::DaemonDied | End::DaemonHung)) => follow(&end, &again, clock::now().since(began)),
+        Ok(end @ (End::DaemonDied | End::DaemonHung)) => follow(&end, &pidfile, &again, clock::now().since(began)),
         Err(error) => {
             eprintln!("hastmon: no more workers can be started: {error}");
             ExitCode::from(sysexits::TEMPFAIL)
@@ -98,12 +101,13 @@ const NEXT_TRY: Duration = Duration::from_secs(5);
 const MOST_TRIES: u32 = 12;
 
 /// The daemon is dead: starts the next one, unless the service manager does.
-fn follow(end: &End, again: &[OsString], lived: Duration) -> ExitCode {
+fn follow(end: &End, pidfile: &Path, again: &[OsString], lived: Duration) -> ExitCode {
     log::init(0);
     // In the background nobody reads what it prints.
     let _ = log::to_place_of_loop(again.is_empty());
     if matches!(end, End::DaemonHung) {
-        ::log::error!("hastmon has hung while its leases ran out, and was killed so that the next one renews them");
+        guardian::alone::note(pidfile, &Event::DaemonHung);
+        crate::log_event(None, &Event::DaemonHung);
     }
     let code = if again.is_empty() { sysexits::OK } else { try_to_start(again, lived) };
     log::flush();

@@ -55,6 +55,8 @@ pub(crate) enum ToWorker {
     },
     /// The other answer, in every version: no daemon will adopt it.
     Dismiss,
+    /// The daemon is about to make way for the next one.
+    Leaving,
     Brief(Brief),
     /// The permit lasts until then: for a worker without a timer, or one that has to wake for it.
     Deadline(Instant),

@@ -56,8 +56,10 @@ pub(crate) enum SessionError {
     /// A message that was not made for this place with this key.
     #[error("the keys differ, or somebody has changed the message: {SAME_SECRET}")]
     Mismatch,
-    /// The caller was given an answer that only the right key opens, and hung up.
-    #[error("the peer has hung up before it has proved that it has the key: if that goes on, {SAME_SECRET}")]
+    /// The caller was given an answer that only the right key opens, and hung up. One with another secret says so first.
+    #[error(
+        "the peer has hung up before it has proved that it has the key: as a rule it has waited too long for this node"
+    )]
     Unproven,
     /// As many messages as one session may have.
     #[error("the session has carried as many messages as it may, and a new one is due")]

@@ -64,7 +64,7 @@ impl Event {
             Self::HookEnded { hook, outcome, .. } => level_of_hook(*hook, outcome),
             Self::RoleChanged { reason, .. } => level_of_change(reason),
             Self::MayStillRun | Self::LeftAlone | Self::Rebooting | Self::WorkerKilled(_) => Level::Error,
-            Self::LeftBehind { .. } => Level::Error,
+            Self::DaemonHung | Self::LeftBehind { .. } => Level::Error,
             Self::VotersDiffer { .. } | Self::VotersUnproven { .. } | Self::FenceFailed { .. } => Level::Error,
             Self::NotRecorded { .. } | Self::RecordUnreadable { .. } | Self::RecordLost { .. } => Level::Error,
             Self::PauseNotRecorded { .. } | Self::HistoryFailed { .. } | Self::ReloadFailed { .. } => Level::Error,
@@ -98,7 +98,7 @@ impl Event {
             Self::StrangerRefused { .. } | Self::CallerRefused { .. } => Level::Warning,
             Self::WorkerDied { .. } | Self::WorkerStuck { .. } | Self::WorkerNotStarted { .. } => Level::Warning,
             Self::DaemonGone | Self::AwaitsDaemon { .. } | Self::WokeLate { .. } => Level::Warning,
-            Self::DaemonStarted { .. } | Self::DaemonStopped => Level::Info,
+            Self::DaemonStarted { .. } | Self::DaemonStopped | Self::DaemonLeft { .. } | Self::Removed => Level::Info,
             Self::Reloaded { .. } | Self::Reconfigured { .. } | Self::HistoryBack => Level::Info,
             Self::HardwareWatchdogArmed { .. } | Self::VotesAgain => Level::Info,
             Self::StateChanged { .. } | Self::Starting { .. } | Self::StartWaits { .. } | Self::PartsBack => {

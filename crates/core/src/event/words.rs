@@ -7,6 +7,7 @@ use core::net::IpAddr;
 
 use super::reasons::StaysSecondary;
 use crate::hooks::Exit;
+use crate::time::{Duration, Told};
 
 /// What was said about it, if anything.
 pub(super) fn said(what: Option<&String>) -> String {
@@ -79,4 +80,12 @@ pub(super) const fn what_follows(restart: bool, after_pause: bool) -> &'static s
         (true, false) => ": the resource has another script or other parts now, so it is stopped and started anew",
         (false, false) => "",
     }
+}
+
+/// What a worker does whose daemon has left.
+pub(super) fn without_daemon(span: Duration) -> String {
+    if span.is_zero() {
+        return "ending this worker".to_string();
+    }
+    format!("the resource runs on, and is stopped unless hastmon is started again within {}", Told(span))
 }

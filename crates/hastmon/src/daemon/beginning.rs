@@ -166,11 +166,11 @@ fn start(args: &DaemonArgs, readiness: Option<Readiness>) -> Result<(), StartErr
         {
             ::log::warn!("realtime on: {why}; without it a busy machine may look like a dead one to the others");
         }
-        let events = Events::new(history, Notifier::new(news.clone(), Rc::clone(&starter)));
+        let events = Events::new(history, &trail.workers, Notifier::new(news.clone(), Rc::clone(&starter)));
         let feeder = Feeder::new(news.clone(), args, &trail.workers, Rc::clone(&starter));
         let manner = manner(args, limit.inherited);
         let checks = Checks::new(news.clone(), manner, Rc::clone(&starter));
-        let forks = Forks::new(Rc::clone(&starter), again, manager.restarts(), config.realtime);
+        let forks = Forks::new(Rc::clone(&starter), &trail.workers, again, manager.restarts(), config.realtime);
         let votes = Votes::new(urgent.clone(), store)?;
         let resolver = Resolver::knowing(&found.names);
         let parts_changed = Rc::new(Notify::new());

@@ -2,6 +2,7 @@
 //! metrics, and to the script of `notify`. Waits for nobody.
 
 use std::io;
+use std::path::Path;
 use std::time::Duration;
 
 use hastmon_core::daemon::Daemon;
@@ -12,6 +13,7 @@ use tokio::sync::mpsc;
 use super::News;
 use super::metrics::Metrics;
 use super::notify::Notifier;
+use crate::guardian::alone;
 use crate::history::Record;
 use crate::history::writer::{Trouble, Writer};
 use crate::log_event;
@@ -47,18 +49,23 @@ pub(super) struct Events {
     history: Writer,
     metrics: Metrics,
     notifier: Notifier,
+    /// What has become of the daemon before: the first lines of this one.
+    earlier: Vec<(Instant, Event)>,
     seq: u64,
     /// Those that the history had no room for and that it does not know of yet.
     lost: u64,
 }
 
 impl Events {
-    pub(super) fn new(history: Writer, notifier: Notifier) -> Self {
-        Self { history, metrics: Metrics::new(), notifier, seq: 0, lost: 0 }
+    pub(super) fn new(history: Writer, pidfile: &Path, notifier: Notifier) -> Self {
+        Self { history, metrics: Metrics::new(), notifier, earlier: alone::take(pidfile), seq: 0, lost: 0 }
     }
 
     /// An event of this process, which goes to the log, too.
     pub(super) fn tell(&mut self, daemon: &Daemon, resource: Option<&str>, event: Event) {
+        for (at, event) in std::mem::take(&mut self.earlier) {
+            self.record(daemon, at, None, event);
+        }
         log_event(resource, &event);
         self.record(daemon, clock::now(), resource, event);
     }

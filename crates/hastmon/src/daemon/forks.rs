@@ -5,6 +5,7 @@ use std::cell::Cell;
 use std::ffi::OsString;
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
+use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -32,8 +33,8 @@ const LOOK_LAST: Duration = Duration::from_millis(64);
 #[derive(Debug)]
 pub(super) struct Forks {
     starter: Rc<Starter>,
-    /// How the forker starts this daemon again, if that is its business.
-    again: Vec<OsString>,
+    /// Of the forker: the pidfile, and how it starts this daemon again, if that is its business.
+    arguments: Vec<OsString>,
     /// The forker or the service manager starts another daemon when this one dies.
     pub(super) is_followed: bool,
     realtime: bool,
@@ -62,9 +63,16 @@ pub(super) struct Fork {
 }
 
 impl Forks {
-    pub(super) fn new(starter: Rc<Starter>, again: Vec<OsString>, is_managed: bool, realtime: bool) -> Self {
+    pub(super) fn new(
+        starter: Rc<Starter>,
+        pidfile: &Path,
+        again: Vec<OsString>,
+        is_managed: bool,
+        realtime: bool,
+    ) -> Self {
         let is_followed = is_managed || !again.is_empty();
-        Self { starter, again, is_followed, realtime, has_ended: Cell::new(false), forker: Mutex::new(None) }
+        let arguments = [vec![pidfile.into()], again, vec![title::room().into()]].concat();
+        Self { starter, arguments, is_followed, realtime, has_ended: Cell::new(false), forker: Mutex::new(None) }
     }
 
     /// This daemon ends in order: nobody shall start it again.
@@ -122,10 +130,9 @@ impl Forks {
         if self.has_ended.get() {
             return Err(io::Error::other("the daemon ends"));
         }
-        let arguments: Vec<OsString> = self.again.iter().cloned().chain([title::room().into()]).collect();
         // With one heap for all threads, one that is realtime would wait for those that are not.
         let sparing = heap::sparing().filter(|_| !self.realtime);
-        let (process, channel) = start_self(&self.starter, TITLE, &arguments, sparing).await?;
+        let (process, channel) = start_self(&self.starter, TITLE, &self.arguments, sparing).await?;
         let new = Rc::new(Forker { channel, turn: Mutex::new(()), is_lost: Cell::new(false), kill: Notify::new() });
         tokio::task::spawn_local(Rc::clone(&new).reap(process));
         *forker = Some(Rc::clone(&new));

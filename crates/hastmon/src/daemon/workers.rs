@@ -11,6 +11,7 @@ use std::rc::Rc;
 
 use hastmon_core::config::{Config, Resource};
 use hastmon_core::daemon::{PeerProtocol, WorkerId};
+use hastmon_core::event::Event;
 use hastmon_core::guardian::{Brief, Charge};
 use hastmon_core::lease::FOR_EVER;
 use hastmon_core::succession::{Found, Left};
@@ -41,6 +42,7 @@ pub(super) struct Workers {
     /// Those of the daemon before that wait to be adopted, by resource.
     waiting: BTreeMap<String, Met>,
     pulse: Pulse,
+    is_stopping: bool,
     feeder: Option<PathBuf>,
     manner: Manner,
     pidfile: PathBuf,
@@ -94,6 +96,7 @@ impl Workers {
             starts: Rc::new(Starts::new()),
             waiting: BTreeMap::new(),
             pulse: Pulse::default(),
+            is_stopping: false,
             feeder: None,
             manner,
             pidfile,
@@ -110,6 +113,9 @@ impl Workers {
 
     /// The daemon ends in order.
     pub(super) async fn say_farewell(&self) {
+        if !self.is_stopping {
+            self.running.values().for_each(|handle| handle.line.tell(ToWorker::Leaving, None));
+        }
         self.forks.say_farewell().await;
     }
 
@@ -120,6 +126,7 @@ impl Workers {
 
     /// Tells the forker that the loop turns, if that is due. No other daemon is to follow one that `is_stopping`.
     pub(super) fn show_life(&mut self, is_stopping: bool) {
+        self.is_stopping = is_stopping;
         if self.sign_due().is_some_and(|due| clock::now() >= due) {
             let permits = self.running.values().filter_map(Handle::at_stake).filter(|_| !is_stopping);
             let next = self.pulse.beat(clock::now(), permits);
@@ -166,6 +173,11 @@ impl Workers {
                 noted.remove(&lock);
             } else {
                 noted.insert(lock);
+            }
+            if config.resource(&waiting.resource).is_none() {
+                let (news, told) =
+                    (self.news.clone(), News::Event(Some(waiting.resource.clone()), Event::Removed.into()));
+                tokio::task::spawn_local(async move { news.send(told).await });
             }
             self.waiting.insert(waiting.resource.clone(), met);
             found.waiting.extend(has_leases.then(|| (waiting.resource.clone(), waiting)));

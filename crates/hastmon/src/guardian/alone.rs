@@ -1,5 +1,5 @@
 //! What a worker does while no daemon is there, noted beside its lock: it passes that on to the daemon that adopts it, or the next worker
-//! does, so that it stands in the history. The log has it at once.
+//! does, so that it stands in the history. The log has it at once. Beside the pidfile it is noted in the same way that a daemon was killed.
 
 use std::fs;
 use std::io::{self, Write as _};
@@ -31,7 +31,7 @@ fn path_beside(lock: &Path) -> PathBuf {
 }
 
 /// Notes an event of this moment. To be called while the lock is held.
-pub(super) fn note(lock: &Path, event: &Event) {
+pub(crate) fn note(lock: &Path, event: &Event) {
     if let Err(error) = append(&path_beside(lock), event) {
         log::debug!("an event will be missing in the history: {error}");
     }
@@ -48,7 +48,7 @@ fn append(path: &Path, event: &Event) -> io::Result<()> {
 }
 
 /// What this worker and earlier ones have noted, with the time of each; it is forgotten with that. To be called while the lock is held.
-pub(super) fn take(lock: &Path) -> Vec<(Instant, Event)> {
+pub(crate) fn take(lock: &Path) -> Vec<(Instant, Event)> {
     let path = path_beside(lock);
     let Ok(text) = fs::read(&path) else { return Vec::new() };
     // One that stays would be told again.

@@ -1,7 +1,7 @@
 //! The process of one worker: one loop that waits for everything at once, asks [`hastmon_core::guardian::Guardian`] what to do, and
 //! does it. Decides nothing itself, has no keys, and calls no other node.
 
-mod alone;
+pub(crate) mod alone;
 mod files;
 mod originals;
 mod orphan;
@@ -22,6 +22,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use hastmon_core::event::Event;
 use hastmon_core::guardian::{Action, Charge, Guardian, Input, Parting};
 use hastmon_core::hooks::Hook;
 use hastmon_core::time::Instant;
@@ -119,6 +120,8 @@ struct Life {
     inbox: mpsc::Receiver<Box<Input>>,
     /// What it has decided at its beginning.
     first: Vec<Action>,
+    /// The daemon has said that it leaves: its end is no fault.
+    is_forewarned: bool,
     is_over: bool,
 }
 
@@ -159,6 +162,7 @@ async fn begin(daemon: OwnedFd) -> io::Result<Option<Box<Life>>> {
         news,
         inbox,
         first,
+        is_forewarned: false,
         is_over: false,
         secondaries: Secondaries::default(),
     })))
@@ -280,11 +284,14 @@ impl Life {
 
     fn hear(&mut self, heard: Heard) {
         let Some((message, mut with)) = heard else {
-            return self.handle(None, Input::DaemonGone);
+            self.handle(None, Input::DaemonGone);
+            self.is_forewarned = false;
+            return;
         };
         match message {
             ToWorker::Brief(brief) => self.handle(None, Input::Brief(brief)),
             ToWorker::Deadline(until) => self.handle(Some(until), Input::Timer),
+            ToWorker::Leaving => self.is_forewarned = true,
             ToWorker::Dismiss => self.handle(None, Input::Dismissed),
             ToWorker::Adopt { feeder, verbosity } => {
                 log::init(verbosity);
@@ -346,6 +353,11 @@ impl Life {
                 Action::FenceMyself => self.scripts.fence(resource),
                 Action::Reboot => script::reboot(&resource.name),
                 Action::Event(event) => {
+                    let event = match event {
+                        Event::AwaitsDaemon { span } if self.is_forewarned => Event::DaemonLeft { span },
+                        Event::DaemonGone if self.is_forewarned => Event::DaemonLeft { span: Duration::ZERO },
+                        event => event,
+                    };
                     log_event(Some(&resource.name), &event);
                     match self.files.lock() {
                         Some(lock) if self.daemon.is_gone() => alone::note(lock, &event),

@@ -67,7 +67,7 @@ fn hear(setup: &mut Setup, message: ToWorker) -> bool {
         }
         ToWorker::Feeder(feeder) => setup.feeder = feeder,
         // It has no lock yet, has not looked yet, and has nothing to stop.
-        ToWorker::RenewLock(_) | ToWorker::LookAgain | ToWorker::Secondary => {}
+        ToWorker::RenewLock(_) | ToWorker::LookAgain | ToWorker::Secondary | ToWorker::Leaving => {}
         ToWorker::Setup(_) | ToWorker::Adopt { .. } | ToWorker::Dismiss => return false,
     }
     true

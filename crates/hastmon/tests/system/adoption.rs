@@ -158,6 +158,7 @@ fn a_daemon_that_hangs_is_replaced_before_its_lease_ends() {
     process::freeze(first);
     daemon_after(&lab, Some(first));
     assert_goes_on(&lab, worker);
+    assert_eq!(lab.ctl_history("a", &[]).matches("hastmon has hung").count(), 1);
 }
 
 #[test]

@@ -118,6 +118,18 @@ fn a_daemon_that_is_told_to_leave_ends_and_the_next_one_goes_on() {
 }
 
 #[test]
+fn a_daemon_that_leaves_is_no_reason_for_a_warning_until_none_follows() {
+    let lab = running();
+    for node in ["b", "a"] {
+        assert_eq!((lab.ctl(node, &["leave"]).code, lab.ended(node)), (0, 0));
+        wait_for("its worker has ended", || lab.everything(node).is_empty());
+        let log = lab.log_text(node);
+        assert!(log.contains("[INFO] [res] the main daemon has left"), "{log}");
+        assert_eq!(log.matches("the main daemon is gone").count(), usize::from(node == "a"), "{log}");
+    }
+}
+
+#[test]
 fn leave_without_a_daemon_says_that_there_is_none() {
     let left = Plan::new(&["a", "b", "w"]).lease().loopback().ctl("a", &["leave"]);
     assert!(left.code != 0 && left.stderr.contains("Cannot reach hastmon"), "{left:?}");
@@ -290,6 +302,8 @@ fn what_has_left_the_file_while_no_daemon_ran_is_stopped_by_the_next_one_at_once
     lab.start("a");
     lab.wait_call("a", "stop res", 1);
     lab.wait_status("b", "primary", "run");
+    let log = lab.log_text("a");
+    assert!(log.contains("[res] the file has it no more"), "{log}");
     lab.assert_never_two();
 }
 
