@@ -86,12 +86,15 @@ impl Daemon {
         }
     }
 
-    /// Names of the configuration that must be looked up, so that their callers are known.
+    /// Names of the configuration that must be looked up, so that their callers are known, and the next daemon knows where to listen.
     pub fn names_to_resolve(&self) -> BTreeSet<String> {
-        let names = self.addresses().flat_map(Address::ways).filter_map(|address| match &address.host {
-            Host::Name(name) => Some(name.clone()),
-            Host::Ip(_) => None,
-        });
+        let names =
+            self.addresses().chain([&self.config.listen]).flat_map(Address::ways).filter_map(|address| match &address
+                .host
+            {
+                Host::Name(name) => Some(name.clone()),
+                Host::Ip(_) => None,
+            });
         names.collect()
     }
 
@@ -203,7 +206,7 @@ impl Daemon {
         }
         alloc::format!(
             "on {node}, {caller} is neither remote nor friend of a resource {name}; if it should be, put the same file on both nodes, \
-             and type on {node}: hastmonctl reload"
+             and type where it has changed: hastmonctl reload"
         )
     }
 

@@ -217,7 +217,7 @@ fn a_restart_does_not_wait_for_the_name_in_listen() {
     let Some(plan) = Plan::new(&NODES).lease().own_names() else { return };
     let lab = plan.loopback();
     let listen = format!("listen tcp4://{}:", lab.ip("a"));
-    lab.write_config(&lab.standard_config().replace(&listen, "friends a.test listen tcp4://a.test:"));
+    lab.write_config(&lab.standard_config().replace(&listen, "listen tcp4://a.test:"));
     lab.write_names(&names(&lab), "");
     lab.run_standard();
     let name_service = Hanging::start(&lab);

@@ -303,7 +303,7 @@ fn what_has_left_the_file_while_no_daemon_ran_is_stopped_by_the_next_one_at_once
     lab.wait_call("a", "stop res", 1);
     lab.wait_status("b", "primary", "run");
     let log = lab.log_text("a");
-    assert!(log.contains("[res] the file has it no more"), "{log}");
+    assert!(log.contains("[res] the file has it no more") && !log.contains("type on a:"), "{log}");
     lab.assert_never_two();
 }
 

@@ -14,7 +14,7 @@ fn only_remotes_and_friends_are_known() {
 fn who_is_refused_hears_what_to_do_and_not_whether_there_is_such_a_resource() {
     let bench = DaemonBench::new("");
     let told = |name: &str| bench.daemon.not_known(name, STRANGER.parse().unwrap());
-    assert!(told(RESOURCE).ends_with("the same file on both nodes, and type on a: hastmonctl reload"));
+    assert!(told(RESOURCE).ends_with("the same file on both nodes, and type where it has changed: hastmonctl reload"));
     assert_eq!(told("nosuch"), told(RESOURCE).replace("resource r;", "resource nosuch;"));
 }
 
