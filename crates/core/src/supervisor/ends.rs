@@ -35,6 +35,8 @@ pub enum WorkerExit {
     Code(i32),
     /// A signal ended it.
     Signal(i32),
+    /// It has died, and nobody can tell how: its parent is gone.
+    Unseen,
     /// It could not be started.
     NotStarted(String),
 }
@@ -164,6 +166,7 @@ impl Supervisor {
             WorkerExit::Signal(signal) => {
                 self.restart_worker(cx, alloc::format!("was killed by {}", SignalName(signal)))
             }
+            WorkerExit::Unseen => self.restart_worker(cx, "has died".to_string()),
             WorkerExit::Code(TEMPORARY_FAILURE) => {
                 self.restart_worker(cx, "ended with a temporary failure".to_string())
             }
@@ -225,9 +228,9 @@ impl Supervisor {
             }
             WorkerExit::NotStarted(_) => self.told = self.told_before,
             // It is paused, and a daemon will find it.
-            WorkerExit::Code(_) | WorkerExit::Signal(_) if self.leaving && self.is_paused() && self.runs_for_ever() => {
-            }
-            WorkerExit::Code(_) | WorkerExit::Signal(_) if had_it_in_hand => {
+            WorkerExit::Code(_) | WorkerExit::Signal(_) | WorkerExit::Unseen
+                if self.leaving && self.is_paused() && self.runs_for_ever() => {}
+            WorkerExit::Code(_) | WorkerExit::Signal(_) | WorkerExit::Unseen if had_it_in_hand => {
                 self.ends.left_running = Some(self.latest.runs.clone());
                 // No votes are kept for what a primary was to stop: a pause that has come since changes nothing about that.
                 self.ends.must_stop |= self.told == Role::Primary && self.role != Role::Primary;
@@ -235,7 +238,7 @@ impl Supervisor {
                 self.ends.must_stop |=
                     has_found && self.lease_until.is_none() && !self.is_paused() && !self.runs_by_force();
             }
-            WorkerExit::Code(_) | WorkerExit::Signal(_) => {}
+            WorkerExit::Code(_) | WorkerExit::Signal(_) | WorkerExit::Unseen => {}
         }
     }
 

@@ -129,6 +129,7 @@ fn an_adopted_worker_that_dies_or_freezes_is_replaced() {
         process::signal(old, signal);
         wait_for("it is gone", || !process::alive(old));
         assert_goes_on(&lab, worker(&lab));
+        assert!(!lab.log_text("a").contains("temporary failure"));
     }
 }
 

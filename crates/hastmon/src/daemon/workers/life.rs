@@ -22,7 +22,6 @@ use crate::door;
 use crate::guardian::remove_harmless_note;
 use crate::ipc::FromWorker;
 use crate::os::pidfile::Pidfile;
-use crate::os::sysexits;
 
 /// A process that dies may close its channel a moment before its lock. That is looked at so often,
 const LOOK_EVERY: Duration = Duration::from_millis(2);
@@ -173,6 +172,6 @@ fn how_ended(parting: Option<Parting>, exit: Option<Exit>) -> WorkerExit {
         (Some(parting), None | Some(Exit::Code(0))) => WorkerExit::Farewell(parting.into()),
         (_, Some(Exit::Code(code))) => WorkerExit::Code(code),
         (_, Some(Exit::Signal(signal))) => WorkerExit::Signal(signal),
-        (_, Some(Exit::NotStarted(_)) | None) => WorkerExit::Code(i32::from(sysexits::TEMPFAIL)),
+        (_, Some(Exit::NotStarted(_)) | None) => WorkerExit::Unseen,
     }
 }
