@@ -112,8 +112,8 @@ impl Manner {
 /// What a worker says to the main daemon.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum FromWorker {
-    /// What the main daemon decides by.
-    Account(Account),
+    /// What the main daemon decides by, and when that was so.
+    Account(Instant, Account),
     /// An event that the worker has logged, and when. As JSON text: a daemon of another version may not know it.
     Event(Instant, String),
     /// The worker ends now.

@@ -8,6 +8,7 @@ use std::time::Duration;
 use hastmon_core::daemon::Daemon;
 use hastmon_core::event::Event;
 use hastmon_core::time::Instant;
+use hastmon_core::types::State;
 use tokio::sync::mpsc;
 
 use super::News;
@@ -22,6 +23,8 @@ use crate::store::Store;
 
 /// News of the history that wait: it is written, or it is not.
 const MAX_TROUBLES: usize = 2;
+/// What a worker tells sooner than this has the time of the daemon, so that times are in order as a rule.
+const LATE: Duration = Duration::from_millis(250);
 
 /// Begins the history, of this size in bytes at most. Call it before this process becomes realtime: the history need not be in time.
 ///
@@ -51,6 +54,8 @@ pub(super) struct Events {
     notifier: Notifier,
     /// What has become of the daemon before: the first lines of this one.
     earlier: Vec<(Instant, Event)>,
+    /// When the worker has done what this turn of the loop hears of: long ago, if the daemon has stood still.
+    pub(super) deeds_at: Option<Instant>,
     seq: u64,
     /// Those that the history had no room for and that it does not know of yet.
     lost: u64,
@@ -58,7 +63,15 @@ pub(super) struct Events {
 
 impl Events {
     pub(super) fn new(history: Writer, pidfile: &Path, notifier: Notifier) -> Self {
-        Self { history, metrics: Metrics::new(), notifier, earlier: alone::take(pidfile), seq: 0, lost: 0 }
+        Self {
+            history,
+            metrics: Metrics::new(),
+            notifier,
+            earlier: alone::take(pidfile),
+            deeds_at: None,
+            seq: 0,
+            lost: 0,
+        }
     }
 
     /// An event of this process, which goes to the log, too.
@@ -67,7 +80,12 @@ impl Events {
             self.record(daemon, at, None, event);
         }
         log_event(resource, &event);
-        self.record(daemon, clock::now(), resource, event);
+        let is_deed = matches!(
+            event,
+            Event::HookEnded { .. } | Event::StateChanged { new: State::Stopping | State::Stopped | State::Failed, .. }
+        );
+        let at = self.deeds_at.filter(|at| is_deed && clock::now().since(*at) >= LATE);
+        self.record(daemon, at.unwrap_or_else(clock::now), resource, event);
     }
 
     /// An event of a worker, which has logged it itself.

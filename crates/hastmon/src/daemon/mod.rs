@@ -30,6 +30,7 @@ use std::rc::Rc;
 use hastmon_core::config::Config;
 use hastmon_core::daemon::{Action, Checked, Daemon, Input, PeerProtocol, WorkerId};
 use hastmon_core::event::Event;
+use hastmon_core::guardian::Account;
 use hastmon_core::hooks::Exit;
 use hastmon_core::lease::FOR_EVER;
 use hastmon_core::roles::Roles;
@@ -77,6 +78,8 @@ enum News {
     Accepted(callers::Accepted),
     /// The first message of a connection, or why there is none.
     Heard(callers::Heard),
+    /// What a worker has done at that moment.
+    Account(WorkerId, Instant, Account),
     /// A worker has told of an event.
     Told { resource: String, at: Instant, event: Box<Event> },
     /// Something has happened to this process, or by the way of what it does for a resource.
@@ -212,6 +215,7 @@ impl Shell {
             ended = self.carry_out(&daemon, actions);
             // What was not adopted is closed.
             self.opened = None;
+            self.events.deeds_at = None;
         }
         // No task shall wait for room in it.
         inbox.urgent.close();
@@ -304,6 +308,10 @@ impl Shell {
                     _ => {}
                 }
                 Some(input)
+            }
+            News::Account(id, at, account) => {
+                self.events.deeds_at = Some(at);
+                Some(Input::Account(id, account))
             }
             News::Told { resource, at, event } => {
                 self.events.record(daemon, at, Some(&resource), *event);

@@ -288,3 +288,19 @@ fn who_has_to_start_the_daemon_is_told_the_options_of_the_last_one() {
     let options = format!(" -P {} -s {}\n", lab.pidfile("a").display(), lab.state_dir("a").display());
     assert!(told.ends_with(&options), "{told}");
 }
+
+#[test]
+fn what_a_worker_does_under_a_frozen_daemon_has_its_own_time_in_the_history() {
+    let lab = plan().loopback();
+    lab.run_standard();
+    process::freeze(lab.pid("a"));
+    lab.wait_status("b", "primary", "run");
+    let woken = std::time::UNIX_EPOCH.elapsed().unwrap().as_millis();
+    lab.signal("a", Signal::CONT);
+    lab.wait_status("a", "secondary", "stopped");
+    let history = lab.ctl_history("a", &["--json"]);
+    for words in ["\"hook\":\"stop\"", "from stopping to stopped"] {
+        let event: serde_json::Value = history.lines().find(|line| line.contains(words)).unwrap().parse().unwrap();
+        assert!(u128::from(event["unix_ms"].as_u64().unwrap()) < woken, "{woken}: {history}");
+    }
+}

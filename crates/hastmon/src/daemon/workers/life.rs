@@ -93,7 +93,7 @@ impl Life {
                 first_word.notify_one();
                 let Ok(room) = self.news.reserve().await else { break };
                 match message {
-                    FromWorker::Account(account) => room.send(News::Input(Input::Account(self.id, account))),
+                    FromWorker::Account(at, account) => room.send(News::Account(self.id, at, account)),
                     FromWorker::Event(at, text) => {
                         // One of another version is in the log alone.
                         let event =
