@@ -136,13 +136,13 @@ impl Files {
 
     /// A message with its place, the line that it is about, and the hint: see [`Diagnostic::render`].
     pub fn render(&self, diagnostic: &Diagnostic) -> String {
-        let (start, name, text) = self.part_of(diagnostic);
+        let (start, name, text) = self.part_at(diagnostic.span.start);
         diagnostic.render_from(start, name, text)
     }
 
-    /// A message in one line: see [`Diagnostic::brief`].
+    /// A message in one line: `file:line:column: message (hint)`.
     pub fn brief(&self, diagnostic: &Diagnostic) -> String {
-        let (start, name, text) = self.part_of(diagnostic);
+        let (start, name, text) = self.part_at(diagnostic.span.start);
         diagnostic.brief_from(start, name, text)
     }
 
@@ -153,11 +153,7 @@ impl Files {
         format!("{name}:{}", before.matches('\n').count() + 1)
     }
 
-    /// The file that a message is about: where its text begins among all, its name, and its text.
-    fn part_of(&self, diagnostic: &Diagnostic) -> (usize, &str, &str) {
-        self.part_at(diagnostic.span.start)
-    }
-
+    /// The file of a byte among all: where its text begins, its name, and its text.
     fn part_at(&self, at: usize) -> (usize, &str, &str) {
         let starts = self.starts();
         let number = starts.partition_point(|(start, _)| *start <= at).saturating_sub(1);

@@ -70,6 +70,7 @@ pub(crate) use shared::{DIGEST, PARTS};
 pub use shared::{MAX_SHARED, Shared};
 pub use short::{NotShort, Short, short};
 pub use text::decode;
+pub use words::quote as word;
 
 use crate::time::Duration;
 use crate::types::Role;
@@ -173,7 +174,7 @@ pub struct Resource {
 }
 
 /// What a node does, besides telling it and trying again, when a `stop` has failed and the resource may still run here.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, strum::IntoStaticStr)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, strum::IntoStaticStr, strum::EnumString)]
 #[serde(rename_all = "lowercase")]
 #[strum(serialize_all = "lowercase")]
 pub enum StopFailure {
@@ -282,11 +283,6 @@ impl Resource {
 /// The part of a host name before the first dot.
 fn short_name(name: &str) -> &str {
     name.split('.').next().unwrap_or_default()
-}
-
-/// A word as it has to be written to be read as a value.
-pub fn word(text: &str) -> alloc::borrow::Cow<'_, str> {
-    words::quote(text)
 }
 
 /// What [`load`] found.

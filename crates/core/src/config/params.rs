@@ -44,59 +44,6 @@ impl Place {
     }
 }
 
-/// The identity of a parameter.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Name {
-    Control,
-    Listen,
-    Statedir,
-    History,
-    Metrics,
-    Realtime,
-    HardwareWatchdog,
-    MaxHooks,
-    Exec,
-    Pidfile,
-    Address,
-    Filesystem,
-    Unit,
-    Ocf,
-    Process,
-    Fence,
-    Notify,
-    Remote,
-    Friends,
-    Priority,
-    Weight,
-    RoleOnStart,
-    AutoTakeover,
-    Attempts,
-    Timeout,
-    HeartbeatInterval,
-    ComplaintCount,
-    ComplaintInterval,
-    Lease,
-    StartTimeout,
-    StopTimeout,
-    KillTimeout,
-    StatusTimeout,
-    HookTimeout,
-    FenceTimeout,
-    FenceDelay,
-    FenceRequired,
-    OnStopFailure,
-    Algorithm,
-    Secret,
-    Key,
-    On,
-    Resource,
-    Include,
-    Node,
-    Witness,
-    Nodes,
-    Failback,
-}
-
 /// What kind of value a parameter takes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
@@ -175,20 +122,22 @@ impl Parameter {
     }
 }
 
-const fn row(name: Name, word: &'static str, kind: Kind, places: &'static [Place], example: &'static str) -> Parameter {
-    Parameter { name, word, kind, places, example, is_late: false }
+/// Makes [`Name`] and [`PARAMETERS`] of one list. A row has the fields of a [`Parameter`], in their order.
+macro_rules! parameters {
+    ($(($name:ident, $word:literal, $kind:expr, $places:expr, $example:expr, $is_late:expr),)*) => {
+        /// The identity of a parameter.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        pub(super) enum Name { $($name),* }
+
+        /// Every word that means something, in the order of the dump and of the hints.
+        pub(super) static PARAMETERS: &[Parameter] = &[$(
+            Parameter { name: Name::$name, word: $word, kind: $kind, places: $places, example: $example, is_late: $is_late }
+        ),*];
+    };
 }
 
-const fn late(
-    name: Name,
-    word: &'static str,
-    kind: Kind,
-    places: &'static [Place],
-    example: &'static str,
-) -> Parameter {
-    Parameter { name, word, kind, places, example, is_late: true }
-}
-
+const LATE: bool = true;
+const RESERVED: bool = false;
 const ALL_BUT_KEY: &[Place] = &[Top, TopNode, Resource, ResourceNode];
 const SCRIPT: &[Place] = &[Top, Resource, ResourceNode];
 const SPAN: Kind = Kind::Duration { least: limits::MIN_DURATION };
@@ -200,56 +149,55 @@ const HISTORY: Kind = Kind::Size { least: limits::MIN_HISTORY_BYTES, most: limit
 const REMOTES: Kind = Kind::Addresses { most: limits::MAX_REMOTES };
 const FRIENDS: Kind = Kind::Addresses { most: limits::MAX_FRIENDS };
 
-/// Every word that means something, in the order of the dump and of the hints.
-pub(super) static PARAMETERS: [Parameter; 48] = [
-    late(Name::Include, "include", Kind::Include, &[Top], "/etc/hastmon/conf.d/*.conf"),
-    late(Name::Node, "node", Kind::Node, &[Top], "a 192.0.2.1"),
-    late(Name::Witness, "witness", Kind::Node, &[Top], "w 192.0.2.3"),
-    row(Name::Control, "control", Kind::Control, &[Top, TopNode], "uds:///var/run/hastmonctl"),
-    row(Name::Listen, "listen", Kind::Address, &[Top, TopNode], "tcp4://0.0.0.0:8458"),
-    row(Name::Statedir, "statedir", Kind::Path, &[Top, TopNode], limits::DEFAULT_STATEDIR),
-    row(Name::History, "history", HISTORY, &[Top, TopNode], "16M"),
-    row(Name::Metrics, "metrics", Kind::MetricsAddress, &[Top, TopNode], "127.0.0.1:9458"),
-    row(Name::Realtime, "realtime", Kind::Switch, &[Top, TopNode], "off"),
-    row(Name::HardwareWatchdog, "hardware_watchdog", Kind::Device, &[Top, TopNode], "on"),
-    row(Name::MaxHooks, "max_hooks", HOOKS, &[Top, TopNode], "16"),
-    row(Name::Exec, "exec", Kind::Path, SCRIPT, "/usr/local/etc/rc.d/service"),
-    late(Name::Pidfile, "pidfile", Kind::Path, &[Resource, ResourceNode], "/run/service.pid"),
-    late(Name::Filesystem, "filesystem", Kind::Part, &[Resource], "/dev/vg0/www /srv/www"),
-    late(Name::Address, "address", Kind::Part, &[Resource], "192.0.2.10/24"),
-    late(Name::Unit, "unit", Kind::Part, &[Resource], "nginx"),
-    late(Name::Ocf, "ocf", Kind::Part, &[Resource], "heartbeat:IPaddr2 ip=192.0.2.10"),
-    late(Name::Process, "process", Kind::Part, &[Resource], "/usr/sbin/nginx -g \"daemon off;\""),
-    row(Name::Fence, "fence", Kind::Path, SCRIPT, "/usr/local/libexec/hastmon/fence.sh"),
-    row(Name::Notify, "notify", Kind::Path, ALL_BUT_KEY, "/usr/local/libexec/hastmon/notify-mail.sh"),
-    late(Name::Nodes, "nodes", Kind::Names, &[Resource], "a b"),
-    late(Name::Failback, "failback", Kind::Switch, &[Top, Resource], "on"),
-    row(Name::Remote, "remote", REMOTES, &[ResourceNode], "tcp4://192.0.2.1 tcp4://192.0.2.2"),
-    row(Name::Friends, "friends", FRIENDS, ALL_BUT_KEY, "tcp4://192.0.2.3"),
-    row(Name::Priority, "priority", Kind::Priority, &[TopNode, ResourceNode], "100"),
-    row(Name::Weight, "weight", Kind::Weight, &[Resource, ResourceNode], "10"),
-    row(Name::RoleOnStart, "role_on_start", Kind::Role, ALL_BUT_KEY, "secondary"),
-    row(Name::AutoTakeover, "auto_takeover", Kind::Switch, ALL_BUT_KEY, "off"),
-    row(Name::Attempts, "attempts", ATTEMPTS, ALL_BUT_KEY, "5"),
-    row(Name::Timeout, "timeout", SPAN, ALL_BUT_KEY, "5s"),
-    row(Name::HeartbeatInterval, "heartbeat_interval", HEARTBEAT, ALL_BUT_KEY, "10s"),
-    row(Name::ComplaintCount, "complaint_count", COMPLAINTS, ALL_BUT_KEY, "3"),
-    row(Name::ComplaintInterval, "complaint_interval", SPAN, ALL_BUT_KEY, "1m"),
-    row(Name::Lease, "lease", SPAN, ALL_BUT_KEY, "30s"),
-    row(Name::StartTimeout, "start_timeout", SPAN, ALL_BUT_KEY, "1m"),
-    row(Name::StopTimeout, "stop_timeout", SPAN, ALL_BUT_KEY, "10s"),
-    row(Name::KillTimeout, "kill_timeout", SPAN, ALL_BUT_KEY, "300ms"),
-    row(Name::StatusTimeout, "status_timeout", SPAN, ALL_BUT_KEY, "10s"),
-    row(Name::HookTimeout, "hook_timeout", SPAN, ALL_BUT_KEY, "30s"),
-    row(Name::FenceTimeout, "fence_timeout", SPAN, ALL_BUT_KEY, "1m"),
-    row(Name::FenceDelay, "fence_delay", SPAN, ALL_BUT_KEY, "15s"),
-    row(Name::FenceRequired, "fence_required", Kind::Switch, ALL_BUT_KEY, "on"),
-    row(Name::OnStopFailure, "on_stop_failure", Kind::StopFailure, ALL_BUT_KEY, "log"),
-    row(Name::Algorithm, "algorithm", Kind::Algorithm, &[Key], "SHA256"),
-    row(Name::Secret, "secret", Kind::Secret, &[Top, Resource, Key], "\"a long text\""),
-    row(Name::Key, "key", Kind::Section { named: false }, &[Top, Resource], ""),
-    row(Name::On, "on", Kind::Section { named: true }, &[Top, Resource], "nodeA { ... }"),
-    row(Name::Resource, "resource", Kind::Section { named: true }, &[Top], "web { ... }"),
+parameters![
+    (Include, "include", Kind::Include, &[Top], "/etc/hastmon/conf.d/*.conf", LATE),
+    (Node, "node", Kind::Node, &[Top], "a 192.0.2.1", LATE),
+    (Witness, "witness", Kind::Node, &[Top], "w 192.0.2.3", LATE),
+    (Control, "control", Kind::Control, &[Top, TopNode], "uds:///var/run/hastmonctl", RESERVED),
+    (Listen, "listen", Kind::Address, &[Top, TopNode], "tcp4://0.0.0.0:8458", RESERVED),
+    (Statedir, "statedir", Kind::Path, &[Top, TopNode], limits::DEFAULT_STATEDIR, RESERVED),
+    (History, "history", HISTORY, &[Top, TopNode], "16M", RESERVED),
+    (Metrics, "metrics", Kind::MetricsAddress, &[Top, TopNode], "127.0.0.1:9458", RESERVED),
+    (Realtime, "realtime", Kind::Switch, &[Top, TopNode], "off", RESERVED),
+    (HardwareWatchdog, "hardware_watchdog", Kind::Device, &[Top, TopNode], "on", RESERVED),
+    (MaxHooks, "max_hooks", HOOKS, &[Top, TopNode], "16", RESERVED),
+    (Exec, "exec", Kind::Path, SCRIPT, "/usr/local/etc/rc.d/service", RESERVED),
+    (Pidfile, "pidfile", Kind::Path, &[Resource, ResourceNode], "/run/service.pid", LATE),
+    (Filesystem, "filesystem", Kind::Part, &[Resource], "/dev/vg0/www /srv/www", LATE),
+    (Address, "address", Kind::Part, &[Resource], "192.0.2.10/24", LATE),
+    (Unit, "unit", Kind::Part, &[Resource], "nginx", LATE),
+    (Ocf, "ocf", Kind::Part, &[Resource], "heartbeat:IPaddr2 ip=192.0.2.10", LATE),
+    (Process, "process", Kind::Part, &[Resource], "/usr/sbin/nginx -g \"daemon off;\"", LATE),
+    (Fence, "fence", Kind::Path, SCRIPT, "/usr/local/libexec/hastmon/fence.sh", RESERVED),
+    (Notify, "notify", Kind::Path, ALL_BUT_KEY, "/usr/local/libexec/hastmon/notify-mail.sh", RESERVED),
+    (Nodes, "nodes", Kind::Names, &[Resource], "a b", LATE),
+    (Failback, "failback", Kind::Switch, &[Top, Resource], "on", LATE),
+    (Remote, "remote", REMOTES, &[ResourceNode], "tcp4://192.0.2.1 tcp4://192.0.2.2", RESERVED),
+    (Friends, "friends", FRIENDS, ALL_BUT_KEY, "tcp4://192.0.2.3", RESERVED),
+    (Priority, "priority", Kind::Priority, &[TopNode, ResourceNode], "100", RESERVED),
+    (Weight, "weight", Kind::Weight, &[Resource, ResourceNode], "10", RESERVED),
+    (RoleOnStart, "role_on_start", Kind::Role, ALL_BUT_KEY, "secondary", RESERVED),
+    (AutoTakeover, "auto_takeover", Kind::Switch, ALL_BUT_KEY, "off", RESERVED),
+    (Attempts, "attempts", ATTEMPTS, ALL_BUT_KEY, "5", RESERVED),
+    (Timeout, "timeout", SPAN, ALL_BUT_KEY, "5s", RESERVED),
+    (HeartbeatInterval, "heartbeat_interval", HEARTBEAT, ALL_BUT_KEY, "10s", RESERVED),
+    (ComplaintCount, "complaint_count", COMPLAINTS, ALL_BUT_KEY, "3", RESERVED),
+    (ComplaintInterval, "complaint_interval", SPAN, ALL_BUT_KEY, "1m", RESERVED),
+    (Lease, "lease", SPAN, ALL_BUT_KEY, "30s", RESERVED),
+    (StartTimeout, "start_timeout", SPAN, ALL_BUT_KEY, "1m", RESERVED),
+    (StopTimeout, "stop_timeout", SPAN, ALL_BUT_KEY, "10s", RESERVED),
+    (KillTimeout, "kill_timeout", SPAN, ALL_BUT_KEY, "300ms", RESERVED),
+    (StatusTimeout, "status_timeout", SPAN, ALL_BUT_KEY, "10s", RESERVED),
+    (HookTimeout, "hook_timeout", SPAN, ALL_BUT_KEY, "30s", RESERVED),
+    (FenceTimeout, "fence_timeout", SPAN, ALL_BUT_KEY, "1m", RESERVED),
+    (FenceDelay, "fence_delay", SPAN, ALL_BUT_KEY, "15s", RESERVED),
+    (FenceRequired, "fence_required", Kind::Switch, ALL_BUT_KEY, "on", RESERVED),
+    (OnStopFailure, "on_stop_failure", Kind::StopFailure, ALL_BUT_KEY, "log", RESERVED),
+    (Algorithm, "algorithm", Kind::Algorithm, &[Key], "SHA256", RESERVED),
+    (Secret, "secret", Kind::Secret, &[Top, Resource, Key], "\"a long text\"", RESERVED),
+    (Key, "key", Kind::Section { named: false }, &[Top, Resource], "", RESERVED),
+    (On, "on", Kind::Section { named: true }, &[Top, Resource], "nodeA { ... }", RESERVED),
+    (Resource, "resource", Kind::Section { named: true }, &[Top], "web { ... }", RESERVED),
 ];
 
 /// The parameter that is written so.
@@ -304,7 +252,7 @@ mod tests {
 
     #[test]
     fn every_row_is_found_by_its_word_and_has_a_place() {
-        for parameter in &PARAMETERS {
+        for parameter in PARAMETERS {
             assert_eq!(find(parameter.word).unwrap().name, parameter.name);
             assert!(!parameter.places.is_empty());
         }

@@ -8,6 +8,8 @@ use alloc::vec::Vec;
 use core::fmt;
 use core::net::IpAddr;
 
+use strum::EnumMessage;
+
 use super::StopFailure;
 use super::address::AddressError;
 use super::key::Algorithm;
@@ -39,7 +41,7 @@ const KEY_FORM: &str = "key { algorithm NAME secret \"TEXT\" }";
 const MAX_LISTED_NODES: usize = 8;
 
 /// One thing that is wrong. Lines count from 1.
-#[derive(Debug, thiserror::Error)]
+#[derive(Debug, thiserror::Error, EnumMessage)]
 pub(super) enum Problem<'a> {
     // The whole file.
     #[error("the file has more than {} KiB", MAX_FILE_LEN / 1024)]
@@ -59,12 +61,16 @@ pub(super) enum Problem<'a> {
     #[error("{} is not allowed outside of quotes", character_name(*.0))]
     Character(Option<char>),
     #[error("this string has no closing quote")]
+    #[strum(message = "a string ends on the line where it begins")]
     Unterminated,
     #[error("unknown escape in a string")]
+    #[strum(message = r#"there are two: \" and \\"#)]
     Escape,
     #[error("control character in a string")]
+    #[strum(message = "a string holds neither tabs nor other control characters")]
     Control,
     #[error("this is not UTF-8 text")]
+    #[strum(message = "save the file as UTF-8: another encoding may stand in comments alone")]
     NotText,
 
     // Structure.
@@ -95,20 +101,25 @@ pub(super) enum Problem<'a> {
 
     // Values.
     #[error("`{}` is not a length of time", clip(.0))]
+    #[strum(message = "seconds, or a number with a unit: 5, 500ms, 1.5s, 2m, 1h")]
     NotADuration(&'a str),
     #[error("unknown unit `{}`", clip(.0))]
+    #[strum(message = "the units are ms, s, m and h")]
     Unit(&'a str),
     #[error("`{}` is finer than a millisecond", clip(.0))]
     TooFine(&'a str),
     #[error("`{}` is not a number of bytes", clip(.0))]
+    #[strum(message = "a number of bytes, or with a unit: 512k, 16M, 1G; 0 for none")]
     NotASize(&'a str),
     #[error("`{}` is not an address: {error}", clip(.word))]
+    #[strum(message = "an IP address with :PORT, or a port alone for this host; without a port it is 9458")]
     MetricsAddress { word: &'a str, error: AddressError },
     #[error("`{}` is not a whole number", clip(.0))]
     NotANumber(&'a str),
     #[error("`{word}` must be from {least} to {most}")]
     OutOfRange { word: &'static str, least: String, most: String },
     #[error("`priority` cannot be negative")]
+    #[strum(message = "the lowest number is 0, and the lower is preferred")]
     NegativePriority,
     #[error("`{}` is not a role", clip(.0))]
     NotARole(&'a str),
@@ -121,60 +132,81 @@ pub(super) enum Problem<'a> {
     #[error("unknown algorithm `{}`", clip(.0))]
     Algorithm(&'a str),
     #[error("the secret is empty")]
+    #[strum(message = "a long random text, the same on all nodes")]
     EmptySecret,
     #[error("the secret ends before this")]
+    #[strum(
+        message = r#"a secret with blanks, quotes, braces or # in it must stand in quotes, with \" for " and \\ for \"#
+    )]
     SecretGoesOn,
     #[error("the secret ends before this `{0}`")]
+    #[strum(message = "if it belongs to the secret, put the whole secret into quotes")]
     SecretTouches(char),
     #[error("the path is empty")]
+    #[strum(message = "write the whole path, from /")]
     EmptyPath,
     #[error("the path is relative: the daemon looks it up from its own working directory")]
+    #[strum(message = "write the whole path, from /")]
     RelativePath,
     #[error("the path has more than {0} bytes")]
     LongPath(usize),
     #[error("`{}` is not the path of a socket", clip(.0))]
+    #[strum(message = "uds:///PATH, unix:///PATH or /PATH")]
     NotASocket(&'a str),
     #[error("`{}` is not an address: {error}", clip(.word))]
     Address { word: &'a str, error: AddressError },
     #[error("`none` stands alone")]
+    #[strum(message = "`remote none` says that no address is known yet: leave out either it or the others")]
     NoneAmongOthers,
     #[error("`{word}` lists more than {most} addresses")]
     TooManyAddresses { word: &'static str, most: usize },
     #[error("`{}` is listed twice", clip(.0))]
+    #[strum(message = "the second is ignored")]
     AddressTwice(&'a str),
 
     // What a resource is made of.
     #[error("this is no part of a resource: {form}")]
+    #[strum(message = "a value with blanks in it must stand in quotes, and each part has a line of its own")]
     PartGoesOn { form: &'static str },
     #[error("something is missing behind this")]
     PartIsShort { form: &'static str },
     #[error("there are more than {MAX_PARTS} parts")]
     TooManyParts,
     #[error("`{}` is not an IP address", clip(.0))]
+    #[strum(message = "a part needs the address itself, with its subnet: 192.0.2.10/24")]
     NotAnIp(&'a str),
     #[error("`{ip}` has no subnet")]
     NoSubnet { ip: IpAddr },
     #[error("the subnet of `{ip}` must be from 1 to {bits}")]
     NotAPrefix { ip: IpAddr, bits: u8 },
     #[error("`{}` is not the name of an interface", clip(.0))]
+    #[strum(message = "as `ip link` shows it: eth0; without one it is found by the subnet")]
     NotAnInterface(&'a str),
     #[error("nothing can be mounted on `{}`", clip(.0))]
+    #[strum(message = "write the whole path of a directory, from /")]
     NotAMountPoint(&'a str),
     #[error("`{}` is not the name of a unit", clip(.0))]
+    #[strum(message = "as `systemctl list-unit-files` shows it: nginx, or nginx.service")]
     NotAUnit(&'a str),
     #[error("`{}` is not the path of a program", clip(.0))]
+    #[strum(message = "write the whole path, from /: `command -v` tells it")]
     NotAProgram(&'a str),
     #[error("`{}` is not the name of an OCF agent", clip(.0))]
+    #[strum(message = "PROVIDER:AGENT, for example heartbeat:IPaddr2")]
     NotAnAgent(&'a str),
     #[error("`{}` is not a parameter of an agent", clip(.0))]
+    #[strum(message = "NAME=VALUE; with blanks in it the value must stand in quotes")]
     NotAParameter(&'a str),
     #[error("`{}` is given twice", clip(.name))]
     ParameterTwice { name: &'a str },
     #[error("resource `{}` has {part}, too", clip(.other))]
+    #[strum(message = "two resources may run on two nodes: put both into one resource, or give each its own")]
     PartTwice { part: &'static str, other: &'a str },
     #[error("this is the address of the host `{}`", clip(.node))]
+    #[strum(message = "it stays with that host: the service needs an address that moves")]
     AddressOfNode { node: &'a str },
     #[error("`exec` stands beside the parts of resource `{}`, not among them", clip(.resource))]
+    #[strum(message = "write it in the resource itself, where it belongs in the order of its parts")]
     ExecBesideParts { resource: &'a str },
 
     // Lines for nodes.
@@ -183,18 +215,24 @@ pub(super) enum Problem<'a> {
     #[error("`{}` has no address", clip(.name))]
     NoAddress { name: &'a str },
     #[error("the line of `{}` goes on", clip(.name))]
+    #[strum(message = "each `node` and `witness` has a line of its own")]
     LineGoesOn { name: &'a str },
     #[error("`{}` has more than {MAX_WAYS} addresses", clip(.name))]
+    #[strum(message = "name one in each network between the nodes")]
     TooManyWays { name: &'a str },
     #[error("the first address of this node has port {first}, and this one {port}")]
+    #[strum(message = "a node listens on one port: leave the others out, unless that network passes them on to it")]
     TwoPorts { first: u16, port: u16 },
     #[error("`{}` is one address, and the line of this node has several", clip(.listen))]
+    #[strum(message = "calls to the others are refused: leave `listen` out, or write tcp4://0.0.0.0 or tcp6://[::]")]
     ListensAtOne { listen: &'a str },
     #[error("`{}` is the address of no host", clip(.0))]
+    #[strum(message = "name the address at which the other nodes reach the host")]
     NoHostsAddress(&'a str),
     #[error("`{}` has two lines", clip(.name))]
     LineTwice { name: &'a str, line: Line },
     #[error("`{}` has the address of `{}`", clip(.name), clip(.other))]
+    #[strum(message = "who calls is known by the address, whatever the port: each node needs one of its own")]
     SameAddress { name: &'a str, other: &'a str },
     #[error("there are more than {MAX_NODES} nodes")]
     TooManyLines,
@@ -205,10 +243,13 @@ pub(super) enum Problem<'a> {
     #[error("no `node` or `witness` is called `{}`", clip(.name))]
     NotInLines { name: &'a str, nodes: Vec<&'a str> },
     #[error("`{}` is a witness, which runs nothing", clip(.name))]
+    #[strum(message = "a host that is to run something has a `node` line")]
     WitnessRuns { name: &'a str },
     #[error("`{0}` is about `node` lines, and there is none")]
+    #[strum(message = "node NAME ADDRESS, for each host, outside of all braces")]
     WithoutLines(&'static str),
     #[error("`listen` has port {listens}, and the others call port {called}, as the line of this node says")]
+    #[strum(message = "write the port behind the address in the line, or leave it out in both")]
     OtherPort { listens: u16, called: u16 },
 
     // Meaning.
@@ -217,6 +258,7 @@ pub(super) enum Problem<'a> {
     #[error("the name has more than {MAX_NAME_LEN} bytes")]
     LongName,
     #[error("a resource cannot be called `all`")]
+    #[strum(message = "`all` stands for all resources on the command line")]
     NameAll,
     #[error("there are more than {MAX_RESOURCES} resources")]
     TooManyResources,
@@ -227,6 +269,7 @@ pub(super) enum Problem<'a> {
     #[error("a second section for node `{}`", clip(.name))]
     NodeTwice { name: &'a str, line: Line },
     #[error("both `secret` and `key` say what the secret is")]
+    #[strum(message = "leave out one of them")]
     TwoSecrets,
     #[error("`key` has no `{0}`")]
     IncompleteKey(&'static str),
@@ -235,6 +278,7 @@ pub(super) enum Problem<'a> {
     #[error("no resource has a section for this node, `{}`", clip(.node))]
     NoSections { node: &'a str, nodes: Vec<&'a str> },
     #[error("node `{}` of resource `{}` has no `remote`", clip(.node), clip(.resource))]
+    #[strum(message = "`remote none` says that no address is known yet")]
     NoRemote { resource: &'a str, node: &'a str, ours: bool },
     #[error("resource `{}` has no `exec`", clip(.resource))]
     NoExec { resource: &'a str, node: &'a str },
@@ -243,14 +287,18 @@ pub(super) enum Problem<'a> {
     #[error(
         "complaint_interval {interval} is shorter than (complaint_count {count} + 1) x heartbeat_interval {heartbeat} = {needed}"
     )]
+    #[strum(message = "complaints grow old before there are enough of them for a takeover")]
     ShortInterval { interval: String, count: u32, heartbeat: String, needed: String },
     #[error("lease {lease} is shorter than {MIN_LEASE_HEARTBEATS} x heartbeat_interval {heartbeat} = {needed}")]
+    #[strum(message = "one late heartbeat would stop the resource")]
     ShortLease { lease: String, heartbeat: String, needed: String },
     #[error("{hold} is longer than {}", show_duration(MAX_DURATION))]
+    #[strum(message = "nobody could start the resource for so long after a power loss")]
     LongHold { hold: Hold },
     #[error("{} {} is longer than the lease {}", .hold.word, show_duration(.hold.stop), show_duration(.hold.lease))]
     LongStop { hold: Hold },
     #[error("timeout {timeout} is longer than the lease {lease}")]
+    #[strum(message = "a peer that is slow to answer costs the lease before it is given up")]
     LongTimeout { timeout: String, lease: String },
     #[error("{written} without a `fence` script")]
     NoFence { written: &'static str, resource: &'a str },
@@ -278,13 +326,12 @@ impl Problem<'_> {
 
     /// What to do about it, where that does not follow from the message.
     pub(super) fn hint(&self) -> Option<Cow<'static, str>> {
-        let text = self.hint_of_form().or_else(|| self.hint_of_value()).or_else(|| self.hint_of_part());
-        let text = text.or_else(|| self.hint_of_hosts());
+        let text = self.get_message().or_else(|| self.hint_of_case());
         text.map(Cow::Borrowed).or_else(|| self.composed_hint().map(Cow::Owned))
     }
 
-    /// How the file is written.
-    fn hint_of_form(&self) -> Option<&'static str> {
+    /// Hints that depend on the case. The others stand beside each problem, as its `message`.
+    fn hint_of_case(&self) -> Option<&'static str> {
         Some(match self {
             Self::Character(Some(';' | ',')) => "blanks alone separate parameters and values",
             Self::Character(Some('=')) => "a blank alone separates a parameter from its value: timeout 5",
@@ -303,96 +350,13 @@ impl Problem<'_> {
             Self::Character(_) => {
                 "perhaps it is invisible and came here by copying: write the word anew, or put it into quotes"
             }
-            Self::Unterminated => "a string ends on the line where it begins",
-            Self::Escape => r#"there are two: \" and \\"#,
-            Self::NotText => "save the file as UTF-8: another encoding may stand in comments alone",
-            Self::Control => "a string holds neither tabs nor other control characters",
-            Self::UnknownInKey => KEY_FORM,
             Self::MissingOpen { name_has_blanks: true } => "a name with blanks in it must stand in quotes",
-            Self::IncompleteKey(_) => KEY_FORM,
+            Self::UnknownInKey | Self::IncompleteKey(_) => KEY_FORM,
             Self::ExtraValue { parameter, .. } if parameter.name == Name::Algorithm => KEY_FORM,
             Self::ExtraValue { unit: true, .. } => "the unit follows the number without a blank: 500ms",
             Self::ExtraValue { .. } => "a value with blanks in it must stand in quotes",
-            Self::SecretGoesOn => {
-                r#"a secret with blanks, quotes, braces or # in it must stand in quotes, with \" for " and \\ for \"#
-            }
-            Self::SecretTouches(_) => "if it belongs to the secret, put the whole secret into quotes",
-            Self::NameAll => "`all` stands for all resources on the command line",
-            Self::LineGoesOn { .. } => "each `node` and `witness` has a line of its own",
-            Self::TwoSecrets => "leave out one of them",
-            _ => return None,
-        })
-    }
-
-    /// What a setting may be.
-    fn hint_of_value(&self) -> Option<&'static str> {
-        Some(match self {
-            Self::NotADuration(_) => "seconds, or a number with a unit: 5, 500ms, 1.5s, 2m, 1h",
-            Self::Unit(_) => "the units are ms, s, m and h",
-            Self::NotASize(_) => "a number of bytes, or with a unit: 512k, 16M, 1G; 0 for none",
-            Self::MetricsAddress { .. } => {
-                "an IP address with :PORT, or a port alone for this host; without a port it is 9458"
-            }
-            Self::NegativePriority => "the lowest number is 0, and the lower is preferred",
-            Self::EmptySecret => "a long random text, the same on all nodes",
-            Self::EmptyPath | Self::RelativePath => "write the whole path, from /",
-            Self::NotASocket(_) => "uds:///PATH, unix:///PATH or /PATH",
-            Self::ShortLease { .. } => "one late heartbeat would stop the resource",
-            Self::LongHold { .. } => "nobody could start the resource for so long after a power loss",
-            Self::LongTimeout { .. } => "a peer that is slow to answer costs the lease before it is given up",
-            Self::ShortInterval { .. } => "complaints grow old before there are enough of them for a takeover",
-            _ => return None,
-        })
-    }
-
-    /// What a resource is made of.
-    fn hint_of_part(&self) -> Option<&'static str> {
-        Some(match self {
-            Self::PartGoesOn { .. } => {
-                "a value with blanks in it must stand in quotes, and each part has a line of its own"
-            }
             Self::PartIsShort { form } => form,
-            Self::NotAnIp(_) => "a part needs the address itself, with its subnet: 192.0.2.10/24",
-            Self::NotAnInterface(_) => "as `ip link` shows it: eth0; without one it is found by the subnet",
-            Self::NotAMountPoint(_) => "write the whole path of a directory, from /",
-            Self::NotAUnit(_) => "as `systemctl list-unit-files` shows it: nginx, or nginx.service",
-            Self::NotAProgram(_) => "write the whole path, from /: `command -v` tells it",
-            Self::NotAnAgent(_) => "PROVIDER:AGENT, for example heartbeat:IPaddr2",
-            Self::NotAParameter(_) => "NAME=VALUE; with blanks in it the value must stand in quotes",
-            Self::PartTwice { .. } => {
-                "two resources may run on two nodes: put both into one resource, or give each its own"
-            }
-            Self::AddressOfNode { .. } => "it stays with that host: the service needs an address that moves",
-            Self::ExecBesideParts { .. } => {
-                "write it in the resource itself, where it belongs in the order of its parts"
-            }
-            _ => return None,
-        })
-    }
-
-    /// The hosts, and where they are found.
-    fn hint_of_hosts(&self) -> Option<&'static str> {
-        Some(match self {
             Self::Address { error, .. } => error.hint(),
-            Self::NoneAmongOthers => {
-                "`remote none` says that no address is known yet: leave out either it or the others"
-            }
-            Self::AddressTwice(_) => "the second is ignored",
-            Self::TooManyWays { .. } => "name one in each network between the nodes",
-            Self::TwoPorts { .. } => {
-                "a node listens on one port: leave the others out, unless that network passes them on to it"
-            }
-            Self::ListensAtOne { .. } => {
-                "calls to the others are refused: leave `listen` out, or write tcp4://0.0.0.0 or tcp6://[::]"
-            }
-            Self::NoHostsAddress(_) => "name the address at which the other nodes reach the host",
-            Self::SameAddress { .. } => {
-                "who calls is known by the address, whatever the port: each node needs one of its own"
-            }
-            Self::WitnessRuns { .. } => "a host that is to run something has a `node` line",
-            Self::WithoutLines(_) => "node NAME ADDRESS, for each host, outside of all braces",
-            Self::OtherPort { .. } => "write the port behind the address in the line, or leave it out in both",
-            Self::NoRemote { .. } => "`remote none` says that no address is known yet",
             _ => return None,
         })
     }

@@ -2,9 +2,10 @@
 //! machine.
 
 use alloc::borrow::{Cow, ToOwned};
+use alloc::format;
 use alloc::string::{String, ToString as _};
 use alloc::vec::Vec;
-use core::fmt::{self, Write as _};
+use core::fmt;
 use core::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
@@ -83,7 +84,7 @@ impl Program {
     /// The lines of the file that say the same, with their secrets: for files of our own. `None`: a line end in one of the words would end it.
     pub(crate) fn lines(&self) -> Option<String> {
         let lines: Vec<String> = match self {
-            Self::Script(path) => [alloc::format!("exec {}", quote(path))].into(),
+            Self::Script(path) => [format!("exec {}", quote(path))].into(),
             Self::Parts(parts) => parts.iter().map(|part| part.line(false)).collect(),
         };
         lines.iter().all(|line| !line.contains('\n')).then(|| lines.join("\n"))
@@ -91,7 +92,7 @@ impl Program {
 
     /// Reads [`lines`](Self::lines).
     pub(crate) fn from_lines(lines: &str) -> Option<Self> {
-        let text = alloc::format!("node a 192.0.2.1\nresource x {{\n{lines}\n}}");
+        let text = format!("node a 192.0.2.1\nresource x {{\n{lines}\n}}");
         let config = super::load(&text, &super::NodeName::new("a").ok()?).config?;
         config.resources.into_iter().next().map(|resource| resource.exec)
     }
@@ -144,43 +145,34 @@ impl fmt::Display for Part {
 impl Part {
     /// As it stands in the file; `masked`: what may be a secret is not shown.
     pub(super) fn line(&self, masked: bool) -> String {
-        let mut line = String::new();
-        // Writing to a string cannot fail.
-        let _ = self.write(&mut line, masked);
-        line
-    }
-
-    fn write(&self, f: &mut String, masked: bool) -> fmt::Result {
-        let word = |text: &str| quote(text).into_owned();
-        match self {
+        let word = |text: &String| quote(text).into_owned();
+        let (head, rest): (String, Vec<String>) = match self {
             Self::Address { address, prefix, interface } => {
-                write!(f, "address {address}/{prefix}")?;
-                interface.iter().try_for_each(|interface| write!(f, " {}", word(interface)))
+                (format!("address {address}/{prefix}"), interface.iter().map(word).collect())
             }
             Self::Filesystem { device, directory, kind, options } => {
-                write!(f, "filesystem {} {}", word(device), word(directory))?;
-                kind.iter().chain(options).try_for_each(|more| write!(f, " {}", word(more)))
+                ("filesystem".into(), [device, directory].into_iter().chain(kind).chain(options).map(word).collect())
             }
-            Self::Unit(name) => write!(f, "unit {}", word(name)),
+            Self::Unit(name) => return format!("unit {}", word(name)),
+            Self::Exec(path) => return format!("exec {}", word(path)),
             Self::Ocf { agent, parameters } => {
-                write!(f, "ocf {}", word(agent))?;
-                parameters.iter().try_for_each(|(name, value)| {
-                    let value = if masked && is_like_secret(name) { super::dump::MASK } else { value };
-                    write!(f, " {name}={}", word(value))
-                })
+                let shown = |(name, value): &(String, String)| {
+                    format!("{name}={}", quote(if masked && is_like_secret(name) { super::dump::MASK } else { value }))
+                };
+                (format!("ocf {}", word(agent)), parameters.iter().map(shown).collect())
             }
             Self::Process(words) => {
-                write!(f, "process")?;
                 let mut is_secret = false;
-                words.iter().try_for_each(|text| {
+                let shown = |text: &String| {
                     let hidden = masked.then(|| without_secret(text, is_secret)).flatten();
                     // `--password VALUE`, or `--password=VALUE`.
                     is_secret = text.starts_with('-') && !text.contains('=') && is_like_secret(text);
-                    write!(f, " {}", hidden.unwrap_or_else(|| word(text)))
-                })
+                    hidden.unwrap_or_else(|| word(text))
+                };
+                ("process".into(), words.iter().map(shown).collect())
             }
-            Self::Exec(path) => write!(f, "exec {}", word(path)),
-        }
+        };
+        rest.iter().fold(head, |line, word| line + " " + word)
     }
 }
 
@@ -193,8 +185,7 @@ pub(super) fn is_like_secret(name: &str) -> bool {
 /// An argument of a program as it is shown, when it has a value that is for nobody's eyes.
 fn without_secret(text: &str, is_secret: bool) -> Option<String> {
     let name = text.split_once('=').map(|(name, _)| name).filter(|name| is_like_secret(name));
-    name.map(|name| alloc::format!("{name}={}", super::dump::MASK))
-        .or_else(|| is_secret.then(|| super::dump::MASK.to_owned()))
+    name.map(|name| format!("{name}={}", super::dump::MASK)).or_else(|| is_secret.then(|| super::dump::MASK.to_owned()))
 }
 
 /// Reads the words behind the keyword of a part. What is wrong comes with the number of its word, from 0; one more than there are is the end of the

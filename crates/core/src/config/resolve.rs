@@ -41,7 +41,7 @@ pub(super) fn resolve(file: &Section, node: &NodeName, problems: &mut Problems) 
                     check_remotes(section, own, problems);
                 }
                 check_resource(section, &layers, node, problems);
-                let resource = resource(section, &layers, Defaults::of(file), cluster);
+                let resource = resource(section, &layers, file, cluster);
                 let called = match (cluster, own) {
                     (Some(cluster), _) => Vec::from([cluster.address().clone()]),
                     (None, Some(own)) => called(section, own, &resource.remotes),
@@ -62,20 +62,11 @@ pub(super) fn resolve(file: &Section, node: &NodeName, problems: &mut Problems) 
         control: layers.path(Name::Control).unwrap_or_else(|| DEFAULT_CONTROL.to_owned()),
         listen: layers.listen(cluster, resources.iter().all(|resource| resource.key.is_some())),
         statedir: layers.path(Name::Statedir).unwrap_or_else(|| DEFAULT_STATEDIR.to_owned()),
-        history_bytes: match layers.value(Name::History) {
-            Some(Value::Size(bytes)) => *bytes,
-            _ => DEFAULT_HISTORY_BYTES,
-        },
-        metrics: match layers.value(Name::Metrics) {
-            Some(Value::Address(address)) => Some(address.clone()),
-            _ => None,
-        },
+        history_bytes: layers.get(Name::History, Value::try_as_size).unwrap_or(DEFAULT_HISTORY_BYTES),
+        metrics: layers.get(Name::Metrics, Value::try_as_address),
         notify: layers.path(Name::Notify),
         realtime: layers.switch(Name::Realtime, false),
-        hardware_watchdog: match layers.value(Name::HardwareWatchdog) {
-            Some(Value::Device(device)) => device.clone(),
-            _ => None,
-        },
+        hardware_watchdog: layers.get(Name::HardwareWatchdog, Value::try_as_device).flatten(),
         max_hooks: layers.count(Name::MaxHooks, DEFAULT_MAX_HOOKS),
         friends: layers.addresses(Name::Friends),
         resources,
@@ -172,7 +163,7 @@ fn shared(file: &Section, section: &Section) -> Shared {
 /// A resource as it is where no `on` section counts.
 pub(super) fn for_all(file: &Section, section: &Section) -> Resource {
     let layers = Layers([None, Some(section), None, Some(file)]);
-    let found = resource(section, &layers, Defaults::of(file), None);
+    let found = resource(section, &layers, file, None);
     let lines = cluster::names_of(file).into_iter().map(str::to_owned);
     if file.has_lines { Resource { nodes: lines.collect(), ..found } } else { found }
 }
@@ -228,12 +219,8 @@ fn check_resource(section: &Section, layers: &Layers<'_>, node: &NodeName, probl
 fn check_timing(resource: &Resource, layers: &Layers<'_>, problems: &mut Problems) {
     use Name::{ComplaintCount, ComplaintInterval, HeartbeatInterval, KillTimeout, Lease, StopTimeout, Timeout};
     let &Resource { lease, timeout, heartbeat_interval, complaint_interval, complaint_count, .. } = resource;
-    let hold = Hold {
-        lease,
-        stop: resource.last_budget(),
-        word: if resource.kill_timeout.is_some() { "kill_timeout" } else { "stop_timeout" },
-    };
-    let last = if resource.kill_timeout.is_some() { KillTimeout } else { StopTimeout };
+    let (last, word) = resource.kill_timeout.map_or((StopTimeout, "stop_timeout"), |_| (KillTimeout, "kill_timeout"));
+    let hold = Hold { lease, stop: resource.last_budget(), word };
     let heartbeat = || show_duration(heartbeat_interval);
     let mut tell = |involved: &[Name], problem: Problem<'_>| {
         // What follows from a value that is faulty and was told is not told.
@@ -307,36 +294,6 @@ fn watchers(section: &Section, file: &Section) -> u32 {
     u32::try_from(not_called.min(by_role + without).max(by_role)).unwrap_or(u32::MAX)
 }
 
-/// Defaults that depend on the form of the file.
-#[derive(Clone, Copy)]
-struct Defaults {
-    heartbeat_interval: Duration,
-    /// Those that follow from others are as short as they may be.
-    are_short: bool,
-}
-
-impl Defaults {
-    /// With `node` lines those of today, otherwise those of 0.3.
-    const fn of(file: &Section) -> Self {
-        if file.has_lines {
-            Self { heartbeat_interval: SHORT_HEARTBEAT_INTERVAL, are_short: true }
-        } else {
-            Self { heartbeat_interval: DEFAULT_HEARTBEAT_INTERVAL, are_short: false }
-        }
-    }
-
-    /// Two heartbeats: less than any lease.
-    fn timeout(self, heartbeat: Duration) -> Duration {
-        if self.are_short { DEFAULT_TIMEOUT.min(heartbeat * 2) } else { DEFAULT_TIMEOUT }
-    }
-
-    /// A `stop` that needs its time makes the lease longer, instead of an error.
-    fn lease(self, heartbeat: Duration, complaint_count: u32, watchers: u32, stop: Duration) -> Duration {
-        let lease = default_lease(heartbeat, complaint_count, watchers, stop);
-        if self.are_short { lease.max(stop) } else { lease }
-    }
-}
-
 /// The parts of a resource with its own script among them; without parts, the script that is nearest.
 fn program(section: &Section, layers: &Layers<'_>) -> Program {
     if !section.has_parts {
@@ -358,10 +315,7 @@ fn stop_and_kill(
     ends_at_once: bool,
     heartbeat_interval: Duration,
 ) -> (Duration, Option<Duration>) {
-    let written = match layers.value(Name::KillTimeout) {
-        Some(Value::Duration(limit)) => Some(*limit),
-        _ => None,
-    };
+    let written = layers.get(Name::KillTimeout, Value::try_as_duration);
     // Where nobody waits for it, a clean stop has its time.
     let usual = if written.is_some() || ends_at_once { CLEAN_STOP_TIMEOUT } else { heartbeat_interval };
     let stop_timeout = layers.duration(Name::StopTimeout, usual);
@@ -369,16 +323,23 @@ fn stop_and_kill(
     (stop_timeout, written.or_else(default))
 }
 
-fn resource(section: &Section, layers: &Layers<'_>, defaults: Defaults, cluster: Option<Cluster<'_>>) -> Resource {
-    let heartbeat_interval = layers.duration(Name::HeartbeatInterval, defaults.heartbeat_interval);
+fn resource(section: &Section, layers: &Layers<'_>, file: &Section, cluster: Option<Cluster<'_>>) -> Resource {
+    // With `node` lines the defaults are those of today, otherwise those of 0.3.
+    let usual = if file.has_lines { SHORT_HEARTBEAT_INTERVAL } else { DEFAULT_HEARTBEAT_INTERVAL };
+    let heartbeat_interval = layers.duration(Name::HeartbeatInterval, usual);
+    // Two heartbeats: less than any lease.
+    let timeout = if file.has_lines { DEFAULT_TIMEOUT.min(heartbeat_interval * 2) } else { DEFAULT_TIMEOUT };
     let complaint_count = layers.count(Name::ComplaintCount, DEFAULT_COMPLAINT_COUNT);
     let exec = program(section, layers);
     let (stop_timeout, kill_timeout) = stop_and_kill(layers, exec.ends_at_once(), heartbeat_interval);
     let last_budget = kill_timeout.unwrap_or(stop_timeout);
-    let lease = defaults.lease(heartbeat_interval, complaint_count, layers.watchers(section), last_budget);
+    let lease = default_lease(heartbeat_interval, complaint_count, watchers(section, file), last_budget);
+    // A `stop` that needs its time makes the lease longer, instead of an error.
+    let lease = if file.has_lines { lease.max(last_budget) } else { lease };
     let part = cluster.map(|cluster| cluster.part(section));
     let remotes = part.as_ref().map(|part| part.remotes.clone());
     let friends = layers.addresses(Name::Friends);
+    let by_rank = part.as_ref().map_or(DEFAULT_PRIORITY, |part| part.priority);
     Resource {
         name: section.name.clone(),
         exec,
@@ -390,15 +351,9 @@ fn resource(section: &Section, layers: &Layers<'_>, defaults: Defaults, cluster:
             Some(_) if friends.iter().all(|friend| friend.text == "none") => Vec::new(),
             _ => friends,
         },
-        priority: match layers.value(Name::Priority) {
-            Some(Value::Priority(priority)) => *priority,
-            _ => part.as_ref().map_or(DEFAULT_PRIORITY, |part| part.priority),
-        },
-        weight: match layers.value(Name::Weight) {
-            Some(Value::Weight(weight)) => *weight,
-            _ => DEFAULT_WEIGHT,
-        },
-        timeout: layers.duration(Name::Timeout, defaults.timeout(heartbeat_interval)),
+        priority: layers.get(Name::Priority, Value::try_as_priority).unwrap_or(by_rank),
+        weight: layers.get(Name::Weight, Value::try_as_weight).unwrap_or(DEFAULT_WEIGHT),
+        timeout: layers.duration(Name::Timeout, timeout),
         attempts: layers.count(Name::Attempts, DEFAULT_ATTEMPTS),
         heartbeat_interval,
         complaint_count,
@@ -419,10 +374,7 @@ fn resource(section: &Section, layers: &Layers<'_>, defaults: Defaults, cluster:
         fence_timeout: layers.duration(Name::FenceTimeout, DEFAULT_FENCE_TIMEOUT),
         fence_delay: layers.duration(Name::FenceDelay, DEFAULT_FENCE_DELAY),
         fence_required: layers.switch(Name::FenceRequired, false),
-        on_stop_failure: match layers.value(Name::OnStopFailure) {
-            Some(Value::StopFailure(what)) => *what,
-            _ => DEFAULT_ON_STOP_FAILURE,
-        },
+        on_stop_failure: layers.get(Name::OnStopFailure, Value::try_as_stop_failure).unwrap_or(DEFAULT_ON_STOP_FAILURE),
         notify: layers.path(Name::Notify),
         key: layers.key(),
         nodes: match cluster {
@@ -459,13 +411,9 @@ impl<'a> Layers<'a> {
         Self([own, None, node, None])
     }
 
-    fn value(&self, name: Name) -> Option<&'a Value> {
-        self.find(name)?.value.as_ref()
-    }
-
-    fn watchers(&self, section: &Section) -> u32 {
-        let [.., file] = self.0;
-        file.map_or(0, |file| watchers(section, file))
+    /// The value that counts, if it is of this kind.
+    fn get<T>(&self, name: Name, kind: fn(Value) -> Option<T>) -> Option<T> {
+        self.find(name)?.value.clone().and_then(kind)
     }
 
     fn damaged(&self) -> bool {
@@ -473,50 +421,39 @@ impl<'a> Layers<'a> {
     }
 
     fn duration(&self, name: Name, default: Duration) -> Duration {
-        if let Some(Value::Duration(duration)) = self.value(name) { *duration } else { default }
+        self.get(name, Value::try_as_duration).unwrap_or(default)
     }
 
     fn count(&self, name: Name, default: u32) -> u32 {
-        if let Some(Value::Count(count)) = self.value(name) { *count } else { default }
+        self.get(name, Value::try_as_count).unwrap_or(default)
     }
 
     fn switch(&self, name: Name, default: bool) -> bool {
-        if let Some(Value::Switch(is_on)) = self.value(name) { *is_on } else { default }
+        self.get(name, Value::try_as_switch).unwrap_or(default)
     }
 
     fn role(&self) -> Option<Role> {
-        let Some(Value::Role(role)) = self.value(Name::RoleOnStart) else { return None };
-        Some(*role)
+        self.get(Name::RoleOnStart, Value::try_as_role)
     }
 
     pub(super) fn path(&self, name: Name) -> Option<String> {
-        let Some(Value::Path(path)) = self.value(name) else { return None };
-        Some(path.clone())
+        self.get(name, Value::try_as_path)
     }
 
     fn listen(&self, cluster: Option<Cluster<'_>>, has_key: bool) -> Address {
-        match self.value(Name::Listen) {
-            Some(Value::Address(address)) => address.clone(),
-            _ => cluster.map_or_else(Address::default_listen, |cluster| cluster.listen(has_key)),
-        }
+        let usual = || cluster.map_or_else(Address::default_listen, |cluster| cluster.listen(has_key));
+        self.get(Name::Listen, Value::try_as_address).unwrap_or_else(usual)
     }
 
     fn addresses(&self, name: Name) -> Vec<Address> {
-        if let Some(Value::Addresses(addresses)) = self.value(name) { addresses.clone() } else { Vec::new() }
+        self.get(name, Value::try_as_addresses).unwrap_or_default()
     }
 
     fn key(&self) -> Option<Key> {
         let section =
             self.present().find(|section| !section.keys.is_empty() || section.setting(Name::Secret).is_some())?;
-        if let Some(Value::Secret(secret)) = section.setting(Name::Secret).and_then(|setting| setting.value.as_ref()) {
-            return Some(Key::new(DEFAULT_ALGORITHM, secret.clone()));
-        }
-        let section = section.keys.last()?;
-        match (&section.setting(Name::Algorithm)?.value, &section.setting(Name::Secret)?.value) {
-            (Some(Value::Algorithm(algorithm)), Some(Value::Secret(secret))) => {
-                Some(Key::new(*algorithm, secret.clone()))
-            }
-            _ => None,
-        }
+        let key = Self([section.keys.last(), Some(section), None, None]);
+        let algorithm = key.get(Name::Algorithm, Value::try_as_algorithm).unwrap_or(DEFAULT_ALGORITHM);
+        Some(Key::new(algorithm, key.get(Name::Secret, Value::try_as_secret)?))
     }
 }

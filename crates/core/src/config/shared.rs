@@ -36,13 +36,8 @@ const END: &str = "\0";
 
 impl Shared {
     fn new(pairs: impl IntoIterator<Item = (String, String)>) -> Self {
-        Self(
-            pairs
-                .into_iter()
-                .fold(String::new(), |all, (name, value)| all + &name + END + &value + END)
-                .as_str()
-                .into(),
-        )
+        let words = pairs.into_iter().map(|(name, value)| name + END + &value + END);
+        Self(words.collect::<String>().into())
     }
 
     /// Those of a resource in which no section `on NODE` was looked at. `follows`: what is another thing on each node, and not compared.

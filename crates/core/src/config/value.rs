@@ -39,7 +39,7 @@ pub(super) struct Word<'t> {
 }
 
 /// A value that is valid by itself.
-#[derive(Debug)]
+#[derive(Clone, Debug, strum::EnumTryAs)]
 pub(super) enum Value {
     /// Of a script, a directory, or the control socket.
     Path(String),
@@ -86,7 +86,7 @@ pub(super) fn parse(parameter: &'static Parameter, words: Vec<Word<'_>>, problem
         Kind::Role => text_ref.parse().map(Value::Role).map_err(|_| Problem::NotARole(text_ref)),
         Kind::Switch => switch(text_ref).map(Value::Switch),
         Kind::Device => device(text_ref).map(Value::Device),
-        Kind::StopFailure => stop_failure(text_ref).map(Value::StopFailure),
+        Kind::StopFailure => text_ref.parse().map(Value::StopFailure).map_err(|_| Problem::NotAStopFailure(text_ref)),
         Kind::Algorithm => text_ref.parse().map(Value::Algorithm).map_err(|_| Problem::Algorithm(text_ref)),
         Kind::Secret if text.is_empty() => Err(Problem::EmptySecret),
         Kind::Secret => return Some(Value::Secret(Secret::new(Zeroizing::new(text.into_owned())))),
@@ -218,10 +218,6 @@ fn device(text: &str) -> Result<Option<String>, Problem<'_>> {
     }
     let is_on = switch(text).map_err(|_| Problem::NotADevice(text))?;
     Ok(is_on.then(|| HARDWARE_WATCHDOG.to_owned()))
-}
-
-fn stop_failure(text: &str) -> Result<StopFailure, Problem<'_>> {
-    StopFailure::ALL.into_iter().find(|known| known.as_str() == text).ok_or(Problem::NotAStopFailure(text))
 }
 
 /// A list of addresses, each once; `none`, which the table allows where it means something, is an empty one.

@@ -10,7 +10,7 @@ use super::text::NOT_TEXT;
 use crate::time::Duration;
 
 /// A word as it has to be written to be read as a value.
-pub(super) fn quote(word: &str) -> Cow<'_, str> {
+pub fn quote(word: &str) -> Cow<'_, str> {
     if !word.is_empty() && word.chars().all(is_bare) && params::find_next(word, false, Place::Top).is_none() {
         return Cow::Borrowed(word);
     }

@@ -168,13 +168,7 @@ impl Draft {
             let differing = pairs.map(|(wanted, found)| {
                 // A witness stays one, whatever is said for all.
                 let is_fixed = !is_old && name == Name::RoleOnStart && found.as_deref() == Some("watchdog");
-                let now = if is_fixed {
-                    &found
-                } else if written.is_some() {
-                    written
-                } else {
-                    &found
-                };
+                let now = if is_fixed || written.is_none() { &found } else { written };
                 let is_needed = *now != wanted || (is_old && name == Name::Remote);
                 is_needed.then(|| wanted.unwrap_or_else(|| "none".into()))
             });
