@@ -11,8 +11,7 @@ use std::process::{Command, ExitCode};
 
 use rustix::io::Errno;
 use rustix::process::{Pid, Signal, WaitOptions, WaitStatus, getpid, kill_process, wait};
-use tokio::signal::unix::{SignalKind, signal};
-use tokio::sync::mpsc;
+use signal_hook::iterator::Signals;
 
 use crate::os::{log as log_sink, process, sysexits};
 
@@ -30,38 +29,23 @@ pub fn is_first_process() -> bool {
 /// daemon has to stay in the foreground, whether that was asked for (`foreground`) or not.
 pub fn main(foreground: bool) -> ExitCode {
     log_sink::init(0);
-    let run = || {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        runtime.block_on(serve(foreground))
-    };
-    ExitCode::from(run().unwrap_or_else(|error: io::Error| {
+    ExitCode::from(serve(foreground).unwrap_or_else(|error| {
         ::log::error!("Cannot start hastmon as the first process of a container: {error}");
         sysexits::OSERR
     }))
 }
 
-/// What happens to the first process.
-enum News {
-    /// A child of it has ended, or more than one.
-    ChildEnded,
-    Signal(Signal),
-}
-
-async fn serve(foreground: bool) -> io::Result<u8> {
+fn serve(foreground: bool) -> io::Result<u8> {
     // Before the child is there: a signal that nobody asks for is lost.
-    let (sender, mut news) = mpsc::channel(1);
-    listen(SignalKind::child(), &sender, || News::ChildEnded)?;
-    for number in PASSED_ON {
-        listen(SignalKind::from_raw(number.as_raw()), &sender, move || News::Signal(number))?;
-    }
+    let mut signals = Signals::new(PASSED_ON.into_iter().chain([Signal::CHILD]).map(Signal::as_raw))?;
     let daemon = start(foreground)?;
     let mut ended = None;
-    while let Some(news) = news.recv().await {
-        match news {
+    for signal in signals.forever().filter_map(Signal::from_named_raw) {
+        if signal == Signal::CHILD {
+            ended = reap(daemon)?.or(ended);
+        } else if ended.is_none() {
             // Fails only when the daemon has just ended, which is told next.
-            News::Signal(number) if ended.is_none() => _ = kill_process(daemon, number),
-            News::Signal(_) => {}
-            News::ChildEnded => ended = reap(daemon)?.or(ended),
+            let _ = kill_process(daemon, signal);
         }
         // The workers of a daemon that was killed stop what runs.
         if let Some(status) = ended
@@ -71,12 +55,6 @@ async fn serve(foreground: bool) -> io::Result<u8> {
         }
     }
     Ok(sysexits::OSERR)
-}
-
-fn listen(kind: SignalKind, news: &mpsc::Sender<News>, what: impl Fn() -> News + 'static + Send) -> io::Result<()> {
-    let (mut signals, news) = (signal(kind)?, news.clone());
-    tokio::spawn(async move { while signals.recv().await.is_some() && news.send(what()).await.is_ok() {} });
-    Ok(())
 }
 
 fn start(foreground: bool) -> io::Result<Pid> {
