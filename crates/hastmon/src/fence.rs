@@ -1,7 +1,5 @@
-//! A call of the fence script, by the main daemon for another node or by a worker for its own. Decides nothing; it ends in time, and what it says
-//! is read whatever it is, so that no full pipe keeps it from its work.
+//! A call of the fence script, by the main daemon for another node or by a worker for its own. Decides nothing; it ends in time.
 
-use std::convert::Infallible;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::process::Stdio;
@@ -9,18 +7,13 @@ use std::process::Stdio;
 use hastmon_core::config::{Address, Host, Resource};
 use hastmon_core::hooks::Exit;
 use hastmon_parts::address;
-use rustix::process::{Pid, Signal, kill_process_group};
-use tokio::io::AsyncReadExt as _;
-use tokio::process::{Child, ChildStderr, Command};
+use tokio::process::{Child, Command};
 use tokio::sync::oneshot;
 
 use crate::net::source_to;
 use crate::os::thread;
 use crate::resolver::Resolver;
-use crate::script::{how_ended, why_not_started};
-
-/// Bytes of what it says on standard error that are told with its failure.
-const MAX_SAID: usize = 1024;
+use crate::script::{errand, why_not_started};
 
 /// The call of `path` for a node, in a process group of its own that outlives who has started it.
 pub(crate) fn command(path: &str, resource: &Resource, me: &str, node: &str) -> Command {
@@ -69,44 +62,17 @@ pub(crate) async fn end(
     started: io::Result<Child>,
     stop: oneshot::Receiver<()>,
 ) -> (Exit, Vec<String>) {
-    let mut child = match started {
+    let child = match started {
         Ok(child) => child,
         Err(error) => return (Exit::NotStarted(why_not_started(path, &error)), Vec::new()),
     };
-    let group = child.id().and_then(|pid| Pid::from_raw(pid.cast_signed()));
-    let (mut errors, mut said) = (child.stderr.take(), Vec::new());
     let limit = resource.fence_timeout;
-    let ended = tokio::select! {
-        ended = tokio::time::timeout(limit, child.wait()) => ended.map_err(|_| format!("it took longer than {limit:?} and was killed")),
-        Ok(()) = stop => Err("that node is heard again, and the script was ended".to_string()),
-        never = read(errors.as_mut(), &mut said) => match never {},
-    };
-    let exit = match ended {
-        Ok(ended) => how_ended(ended),
-        Err(why) => {
-            // Fails only when the group is gone.
-            group.into_iter().for_each(|group| _ = kill_process_group(group, Signal::KILL));
-            // One that is dropped has the runtime listen for CHLD, which would wake all workers (`guardian::prepare`).
-            tokio::spawn(async move { child.wait().await });
-            Exit::NotStarted(why)
+    let cut = async {
+        tokio::select! {
+            () = tokio::time::sleep(limit) => format!("it took longer than {limit:?} and was killed"),
+            Ok(()) = stop => "that node is heard again, and the script was ended".to_string(),
         }
     };
-    // What it said last may not have been looked at yet.
-    let mut last = [0; MAX_SAID];
-    let read = errors.map_or(0, |errors| rustix::io::read(&errors, &mut last).unwrap_or(0));
-    said.extend_from_slice(last.get(..read).unwrap_or_default());
-    said.truncate(MAX_SAID);
-    (exit, String::from_utf8_lossy(&said).lines().map(ToString::to_string).collect())
-}
-
-/// Reads all that it says, and keeps the beginning.
-async fn read(errors: Option<&mut ChildStderr>, said: &mut Vec<u8>) -> Infallible {
-    if let Some(errors) = errors {
-        let mut chunk = [0; MAX_SAID];
-        while let Ok(read @ 1..) = errors.read(&mut chunk).await {
-            let room = MAX_SAID.saturating_sub(said.len()).min(read);
-            said.extend_from_slice(chunk.get(..room).unwrap_or_default());
-        }
-    }
-    std::future::pending().await
+    let (ended, said) = errand::end(child, cut).await;
+    (ended.unwrap_or_else(Exit::NotStarted), said)
 }

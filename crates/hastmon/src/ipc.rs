@@ -243,7 +243,7 @@ impl Channel {
             match receive_packet(self.socket.get_ref()) {
                 // The other side has ended without reading everything. Linux tells that once, before what it has sent: its last words follow.
                 Err(error) if error.kind() == io::ErrorKind::ConnectionReset => {}
-                received => return received?.map(|(message, with)| Ok((message?, with))).transpose(),
+                received => return received,
             }
         }
         Ok(None)
@@ -273,13 +273,12 @@ impl BlockingChannel {
     pub(crate) fn receive<T: DeserializeOwned>(&self) -> io::Result<Option<(T, Vec<OwnedFd>)>> {
         loop {
             match receive_packet(&self.0) {
-                Ok(received) => return received.map(|(message, with)| Ok((message?, with))).transpose(),
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
                     // A signal is no reason to give up: it looks again.
                     let _ = poll(&mut [PollFd::new(&self.0, PollFlags::IN)], None);
                 }
                 Err(error) if error.kind() == io::ErrorKind::ConnectionReset => return Ok(None),
-                Err(error) => return Err(error),
+                received => return received,
             }
         }
     }
@@ -340,10 +339,7 @@ fn send_bytes(socket: &OwnedFd, packet: &[u8], descriptors: &[BorrowedFd<'_>]) -
     Ok(())
 }
 
-/// What has come: a message or what is wrong with it, with its descriptors; `None` at the end.
-type Received<T> = Option<(serde_json::Result<T>, Vec<OwnedFd>)>;
-
-fn receive_packet<T: DeserializeOwned>(socket: &OwnedFd) -> io::Result<Received<T>> {
+fn receive_packet<T: DeserializeOwned>(socket: &OwnedFd) -> io::Result<Option<(T, Vec<OwnedFd>)>> {
     let mut room = room();
     let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(MAX_DESCRIPTORS))];
     let mut control = RecvAncillaryBuffer::new(&mut space);
@@ -365,7 +361,7 @@ fn receive_packet<T: DeserializeOwned>(socket: &OwnedFd) -> io::Result<Received<
             descriptors.extend(rights);
         }
     }
-    Ok(Some((message, descriptors)))
+    Ok(Some((message?, descriptors)))
 }
 
 #[cfg(test)]

@@ -28,6 +28,7 @@ mod resolver;
 mod script;
 mod session;
 mod store;
+mod text;
 mod text_file;
 mod ways;
 

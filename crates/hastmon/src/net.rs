@@ -312,9 +312,7 @@ impl Dialer {
         suit(&stream)?;
         Ok(stream)
     }
-}
 
-impl Dialer {
     /// The nearest of the addresses that others know this node by, when the system would take one that they do not.
     fn known_source(&self, to: IpAddr) -> Option<IpAddr> {
         let chosen = if self.own.is_empty() { None } else { source_to(to).ok() }?;

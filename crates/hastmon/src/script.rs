@@ -1,6 +1,7 @@
 //! One call of a script, whoever makes it: its command and environment, what it prints, and how it has ended. Decides neither when it is called nor for how
 //! long.
 
+pub(crate) mod errand;
 pub(crate) mod file;
 pub(crate) mod output;
 
@@ -11,7 +12,8 @@ use std::time::Duration;
 use hastmon_core::config::Program;
 use hastmon_core::hooks::Exit;
 use hastmon_core::types::Role;
-use tokio::process::Command;
+use rustix::process::Pid;
+use tokio::process::{Child, Command};
 
 pub(crate) use self::file::why_not_started;
 use crate::parts;
@@ -58,4 +60,9 @@ pub(crate) fn exit_of(status: ExitStatus) -> Exit {
         (None, Some(signal)) => Exit::Signal(signal),
         (None, None) => Exit::NotStarted(format!("it ended in an unknown way: {status}")),
     }
+}
+
+/// The process group of a call that has not been waited for.
+pub(crate) fn group_of(child: &Child) -> Option<Pid> {
+    Pid::from_raw(child.id()?.cast_signed())
 }

@@ -1,11 +1,14 @@
-//! Reads the text of a file that people write: the configuration, and what it includes. How it may be saved is [`config::decode`]'s.
+//! Reads and writes the text of a file that people write: the configuration, and what it includes. How it may be saved is [`config::decode`]'s.
 
 use std::fs::File;
-use std::io::{self, Read as _};
+use std::io::{self, Read as _, Write};
 use std::path::Path;
 
 use hastmon_core::config::{self, MAX_FILE_LEN};
+use rustix::fs::OFlags;
 use zeroize::Zeroizing;
+
+use crate::os::file::open_own;
 
 /// What is read of a file, in bytes: the longest text in UTF-16, which takes two for a letter, and a little more, so that a longer one is noticed.
 const MAX_READ: u64 = 2 * MAX_FILE_LEN as u64 + 4;
@@ -21,6 +24,12 @@ pub(crate) fn read(path: &Path) -> io::Result<Zeroizing<String>> {
     let mut bytes = Zeroizing::new(Vec::with_capacity(usize::try_from(expected).unwrap_or_default()));
     file.take(MAX_READ).read_to_end(&mut bytes)?;
     Ok(config::decode(&bytes))
+}
+
+/// Writes one for its owner alone: whole or not at all, and never over another file.
+pub(crate) fn create(path: &Path, text: &str) -> io::Result<()> {
+    let mut file = open_own(path, OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL)?;
+    file.write_all(text.as_bytes()).and_then(|()| file.sync_all()).inspect_err(|_| _ = std::fs::remove_file(path))
 }
 
 #[cfg(test)]

@@ -116,7 +116,8 @@ impl Line {
     /// Closes it when everything has left that was said.
     pub(crate) async fn close(self) {
         match self {
-            Self::One(session) => linger(session).await,
+            // An answer to a closed socket resets the connection, and what the other side has not read by then is lost.
+            Self::One(session) => _ = tokio::time::timeout(LINGER, session.close()).await,
             Self::Several(bundle) => bundle.close().await,
         }
     }
@@ -370,30 +371,15 @@ impl Bundle {
     }
 }
 
-/// An answer to a closed socket resets the connection, and what the other side has not read by then is lost.
-async fn linger(session: Session) {
-    let _ = tokio::time::timeout(LINGER, session.close()).await;
-}
-
 /// Carries messages over one connection, until it breaks or nothing more is to be said over it.
-async fn carry(
-    mut session: Session,
-    (way, number): (usize, u64),
-    mut unsent: Unsent<List>,
-    news: Door,
-    _held: Box<dyn Any>,
-) {
-    let error = loop {
-        tokio::select! {
-            message = unsent.recv() => match message {
-                Some(message) => if let Err(error) = session.send(&message).await { break error },
-                None => return linger(session).await,
-            },
-            heard = session.recv() => match heard {
-                Ok(message) => _ = news.send(News::Heard(way, number, message)).await,
-                Err(error) => break error,
-            },
+async fn carry(session: Session, (way, number): (usize, u64), unsent: Unsent<List>, news: Door, _held: Box<dyn Any>) {
+    let hear = async |heard| {
+        if let Heard::Message(message) = heard {
+            let _ = news.send(News::Heard(way, number, message)).await;
         }
+        Ok(())
     };
-    let _ = news.send(News::Lost(way, number, error)).await;
+    if let Some(error) = Line::One(session).converse(unsent, hear).await {
+        let _ = news.send(News::Lost(way, number, error)).await;
+    }
 }

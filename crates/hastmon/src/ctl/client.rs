@@ -4,7 +4,6 @@ use std::io::{self, BufRead as _, IsTerminal as _, Read, Write};
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
-use std::thread;
 use std::time::Duration;
 
 use hastmon_core::config::{Config, DEFAULT_CONTROL};
@@ -70,6 +69,8 @@ pub(crate) enum ControlError {
     #[error("Cannot write {}: {source}", path.display())]
     Write { path: PathBuf, source: io::Error },
     #[error("{0}")]
+    Refused(String),
+    #[error("{0}")]
     System(#[from] io::Error),
 }
 
@@ -77,7 +78,7 @@ impl ControlError {
     pub(crate) const fn exit_code(&self) -> u8 {
         match self {
             Self::Load(error) => error.exit_code(),
-            Self::Exists { .. } | Self::Same { .. } => sysexits::REFUSED,
+            Self::Exists { .. } | Self::Same { .. } | Self::Refused(_) => sysexits::REFUSED,
             Self::NoTime(_) | Self::NoTerminal | Self::NoHosts => sysexits::USAGE,
             Self::Unlike => sysexits::SOFTWARE,
             Self::Write { .. } => sysexits::CANTCREAT,
@@ -88,12 +89,7 @@ impl ControlError {
 }
 
 /// What a daemon has to be started with to be the one that this process asks for. Set at the beginning, and for what is told alone.
-static OPTIONS: OnceLock<String> = OnceLock::new();
-
-/// What a daemon has to be started with, for who has to start it.
-pub(crate) fn set_options(options: String) {
-    let _ = OPTIONS.set(options);
-}
+pub(super) static OPTIONS: OnceLock<String> = OnceLock::new();
 
 /// The state directory: the one that the daemon uses, which may have been started with another one than the file names; without a daemon that of
 /// the file. `control`: where the daemon is, if not where the file says.
@@ -280,7 +276,6 @@ fn send(path: &Path, request: &Request, answer_time: Option<Duration>) -> Result
 }
 
 /// Tries again for so long while the daemon has died: its socket is there, and nobody listens.
-#[expect(clippy::disallowed_methods, reason = "hastmonctl has no loop that this could hold up")]
 fn connect(path: &Path, patience: Duration) -> Result<UnixStream, ControlError> {
     let began = clock::now();
     let mut has_died = false;
@@ -299,7 +294,7 @@ fn connect(path: &Path, patience: Duration) -> Result<UnixStream, ControlError> 
             let why = why_unreachable(&source, || how_to_start(OPTIONS.get().map_or("", String::as_str), path));
             return Err(ControlError::Unreachable { path: path.into(), why });
         }
-        thread::sleep(TRY_EVERY);
+        crate::ctl::sleep(TRY_EVERY);
     }
 }
 
@@ -382,7 +377,7 @@ mod tests {
         drop(std::os::unix::net::UnixListener::bind(&path).unwrap());
         // The child of another test may have a copy of it, between its fork and its exec.
         while connect(&path, Duration::ZERO).is_ok() {}
-        thread::scope(|scope| {
+        std::thread::scope(|scope| {
             let asks = scope.spawn(|| connect(&path, Duration::from_secs(3600)).is_ok());
             let next = directory.path().join("next");
             let listener = std::os::unix::net::UnixListener::bind(&next).unwrap();

@@ -1,9 +1,9 @@
 //! hastmonctl: asks the daemon over its control socket and shows the answer as hastmon 0.3 did.
 
+use std::collections::BTreeSet;
 use std::io::{self, IsTerminal as _};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use std::thread;
 use std::time::Duration;
 
 use hastmon_core::types::{ErrorCode, Role, State};
@@ -20,9 +20,7 @@ use crate::ctl::client::{
     self, ControlError, ask, ask_within, confirms, control_in_use, done, operator, print, status,
 };
 use crate::ctl::probe;
-use crate::ctl::replies::{
-    code_of, no_resource, show_pause_reply, show_role_reply, show_status_reply, show_switchover_reply,
-};
+use crate::ctl::replies::{code_of, no_resource, show_pause_reply, show_role_reply, show_status_reply, steps_text};
 use crate::ctl::shorten;
 use crate::ctl::view;
 use crate::ctl::watch::Watch;
@@ -53,7 +51,7 @@ when they hear each other again, this one goes on and the other one is stopped.
 /// Runs hastmonctl; the exit code is that of the process.
 pub fn main(args: &CtlArgs) -> ExitCode {
     log_sink::init(args.common.debug);
-    client::set_options(options(&args.common));
+    client::OPTIONS.get_or_init(|| options(&args.common));
     let code = match run(args) {
         Ok(code) => code,
         Err(ControlError::Load(LoadError::Faulty { report, .. })) => {
@@ -104,7 +102,8 @@ fn run(args: &CtlArgs) -> Result<u8, ControlError> {
             let request = Request::Switchover { resource: resource.clone(), to: to.clone() };
             // As long as `stop` and `start` take: the daemon knows their time limits.
             let reply = ask_within(&control_in_use(args)?, &request, SwitchoverReply::decode, None)?;
-            show_switchover_reply(&reply)
+            print(&steps_text(&reply.steps))?;
+            reply.outcome.map(|()| sysexits::OK).map_err(ControlError::Refused)
         }
         CtlCommand::Drill(drill) => crate::ctl::drill::drill(args, drill),
         CtlCommand::Watch { names, statedir } => watch(args, names, statedir.as_ref()),
@@ -154,7 +153,6 @@ fn set_role(args: &CtlArgs, role: Role, names: &[String], force: bool, yes: bool
 }
 
 /// Says of resources that this node is to run why they are not started, unless they are in a moment.
-#[expect(clippy::disallowed_methods, reason = "hastmonctl has no loop that this could hold up")]
 fn tell_what_waits(control: &Path, names: &[String]) {
     let until = clock::now() + START_TIME;
     while let Ok(entries) = status(control, names) {
@@ -176,7 +174,7 @@ fn tell_what_waits(control: &Path, names: &[String]) {
             }
             return;
         }
-        thread::sleep(LOOK_EVERY);
+        crate::ctl::sleep(LOOK_EVERY);
     }
 }
 
@@ -218,28 +216,20 @@ fn tell_unknown<T>(control: &Path, reply: &Reply<T>) {
 
 fn explain(args: &CtlArgs, resource: &str) -> Result<u8, ControlError> {
     let request = Request::Explain { resource: resource.to_string() };
-    match ask(&control_in_use(args)?, &request, ExplainReply::decode)?.0 {
-        Ok(sentences) => {
-            // A host without a zone has the times of UTC, by another name.
-            let zone = Some(TimeZone::system()).filter(|zone| !zone.is_unknown());
-            done(&view::sentences(&sentences, &zone.unwrap_or(TimeZone::UTC)))
-        }
-        Err(why) => {
-            log::error!("{why}");
-            Ok(sysexits::REFUSED)
-        }
-    }
+    let sentences = ask(&control_in_use(args)?, &request, ExplainReply::decode)?.0.map_err(ControlError::Refused)?;
+    // A host without a zone has the times of UTC, by another name.
+    let zone = Some(TimeZone::system()).filter(|zone| !zone.is_unknown());
+    done(&view::sentences(&sentences, &zone.unwrap_or(TimeZone::UTC)))
 }
 
 fn complete_names(args: &CtlArgs, of: Names) -> Result<u8, ControlError> {
     // Whoever presses Tab wants names, and no errors.
     if let Ok((config, _)) = Source::new(&args.common).and_then(|source| source.read()) {
-        let mut found: Vec<&str> = match of {
+        let found: BTreeSet<&str> = match of {
             Names::Resources => config.resources.iter().map(|resource| resource.name.as_str()).collect(),
             Names::Nodes => config.resources.iter().flat_map(|r| r.nodes.iter().map(String::as_str)).collect(),
         };
-        found.sort_unstable();
-        found.dedup();
+
         print(&found.iter().map(|name| format!("{name}\n")).collect::<String>())?;
     }
     Ok(sysexits::OK)

@@ -8,13 +8,13 @@ use hastmon_core::config::{Program, Resource};
 use hastmon_core::failures::meaning;
 use hastmon_core::hooks::{Exit, Hook, SignalName, TERM_GRACE};
 use hastmon_core::types::Role;
-use rustix::process::{Pid, Signal, kill_process_group};
+use rustix::process::{Signal, kill_process_group};
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 use tokio::net::unix::pipe;
 
 use crate::os::{clock, process};
 use crate::parts::AFTER_TRIAL;
-use crate::script::{exit_of, prepare, why_not_started};
+use crate::script::{exit_of, group_of, prepare, why_not_started};
 
 /// An event that no version of hastmon will have.
 const NO_EVENT: &str = "no-such-event";
@@ -99,7 +99,7 @@ async fn call_once(resource: &Resource, node: &str, event: &str, limit: Duration
         Ok(child) => child,
         Err(error) => return Ok(ran(Exit::NotStarted(why_not_started(&resource.exec.to_string(), &error)))),
     };
-    let group = child.id().and_then(|pid| Pid::from_raw(pid.cast_signed()));
+    let group = group_of(&child);
     let signal = |signal| group.into_iter().for_each(|group| _ = kill_process_group(group, signal));
     let mut text = Vec::new();
     let (mut timed_out, mut is_killed) = (false, false);
@@ -211,13 +211,12 @@ struct Trial<'a> {
 }
 
 /// A process that an earlier call of this trial has begun, as ps(1) shows it.
-#[expect(clippy::disallowed_methods, reason = "hastmonctl has no loop that this could hold up")]
 fn left_running() -> Option<String> {
     let entry = [format!("{MARK}={}", std::process::id())];
     // Not every system shows that.
     let first = || process::marked(&entry, None).ok()?.into_iter().map(|found| found.process).next();
     first()?;
-    std::thread::sleep(GONE_TIME);
+    crate::ctl::sleep(GONE_TIME);
     let process = first()?;
     let words = std::fs::read(format!("/proc/{process}/cmdline")).unwrap_or_default();
     let words: Vec<_> = words.split(|byte| *byte == 0).map(String::from_utf8_lossy).collect();

@@ -18,3 +18,8 @@ mod view;
 mod watch;
 
 pub use commands::main;
+
+#[expect(clippy::disallowed_methods, reason = "hastmonctl has no loop that this could hold up")]
+fn sleep(span: std::time::Duration) {
+    std::thread::sleep(span);
+}

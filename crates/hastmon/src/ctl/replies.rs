@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 use std::time::Duration;
 
 use hastmon_core::types::ErrorCode;
-use hastmon_core::wire::reply::{Entry, PauseReply, Reply, ResourceStatus, RoleReply, StatusReply, SwitchoverReply};
+use hastmon_core::wire::reply::{Entry, PauseReply, Reply, ResourceStatus, RoleReply, StatusReply};
 
 use crate::ctl::client::{ControlError, print};
 use crate::ctl::view;
@@ -31,26 +31,25 @@ pub(crate) fn no_resource<'a>(name: &str, known: impl Iterator<Item = &'a str>) 
     format!("there is no resource {name} on this node{are}")
 }
 
-pub(crate) fn show_role_reply(reply: &RoleReply) -> u8 {
+/// What is said of each resource; nothing, which is told, when the request has failed as a whole.
+fn entries_of<T>(reply: &Reply<T>) -> Option<&[Entry<T>]> {
     match reply {
-        Reply::Failed(error) => {
-            log::warn!("Received error {error} from hastmon.");
-            sysexits::REFUSED
-        }
-        Reply::Entries(entries) => {
-            let mut code = sysexits::OK;
-            for Entry { resource, outcome } in entries {
-                if let Err(error) = outcome {
-                    if *error == ErrorCode::Paused.to_wire() {
-                        log::error!(target: resource, "It is paused (hastmonctl status says by whom): hastmonctl resume {resource} first.");
-                    }
-                    log::warn!(target: resource, "Received error {error} from hastmon.");
-                    code = sysexits::REFUSED;
-                }
-            }
-            code
-        }
+        Reply::Entries(entries) => return Some(entries),
+        Reply::Failed(error) => log::warn!("Received error {error} from hastmon."),
     }
+    None
+}
+
+pub(crate) fn show_role_reply(reply: &RoleReply) -> u8 {
+    let Some(entries) = entries_of(reply) else { return sysexits::REFUSED };
+    for Entry { resource, outcome } in entries {
+        let Err(error) = outcome else { continue };
+        if *error == ErrorCode::Paused.to_wire() {
+            log::error!(target: resource, "It is paused (hastmonctl status says by whom): hastmonctl resume {resource} first.");
+        }
+        log::warn!(target: resource, "Received error {error} from hastmon.");
+    }
+    code_of(entries)
 }
 
 pub(crate) fn show_pause_reply(reply: &PauseReply) -> Result<u8, ControlError> {
@@ -65,17 +64,6 @@ pub(crate) fn show_pause_reply(reply: &PauseReply) -> Result<u8, ControlError> {
         }
     }
     Ok(code)
-}
-
-pub(crate) fn show_switchover_reply(reply: &SwitchoverReply) -> Result<u8, ControlError> {
-    print(&steps_text(&reply.steps))?;
-    Ok(match &reply.outcome {
-        Ok(()) => sysexits::OK,
-        Err(why) => {
-            log::error!("{why}");
-            sysexits::REFUSED
-        }
-    })
 }
 
 /// A line for each step with the time that it took, and one with the sum.
@@ -93,21 +81,14 @@ pub(crate) fn steps_text(steps: &[(String, Duration)]) -> String {
 }
 
 pub(crate) fn show_status_reply(reply: &StatusReply) -> Result<u8, ControlError> {
-    match reply {
-        Reply::Failed(error) => {
-            log::warn!("Received error {error} from hastmon.");
-            Ok(sysexits::REFUSED)
-        }
-        Reply::Entries(entries) => {
-            let blocks = entries.iter().map(|entry| (entry, status_text(entry)));
-            print(&match view::Screen::of_stdout() {
-                // Scripts read it: not a byte more.
-                None => blocks.map(|(_, text)| text).collect(),
-                Some(screen) => view::for_people(&blocks.collect::<Vec<_>>(), screen),
-            })?;
-            Ok(code_of(entries))
-        }
-    }
+    let Some(entries) = entries_of(reply) else { return Ok(sysexits::REFUSED) };
+    let blocks = entries.iter().map(|entry| (entry, status_text(entry)));
+    print(&match view::Screen::of_stdout() {
+        // Scripts read it: not a byte more.
+        None => blocks.map(|(_, text)| text).collect(),
+        Some(screen) => view::for_people(&blocks.collect::<Vec<_>>(), screen),
+    })?;
+    Ok(code_of(entries))
 }
 
 /// The block of one resource, byte for byte as hastmon 0.3 wrote it, since scripts read it; our own lines follow.
@@ -155,7 +136,7 @@ pub(crate) fn write_status(text: &mut String, status: &ResourceStatus) -> std::f
     }
     for (name, value) in &status.lines {
         // Among them is what a script has printed.
-        writeln!(text, "  {name}: {}", log_sink::format_line(None, format_args!("{value}")))?;
+        writeln!(text, "  {name}: {}", log_sink::clean(value))?;
     }
     writeln!(text)
 }
@@ -166,7 +147,7 @@ pub(crate) fn seconds(span: Duration) -> String {
     text.trim_end_matches('0').trim_end_matches('.').to_string()
 }
 
-pub(crate) fn code_of(entries: &[Entry<ResourceStatus>]) -> u8 {
+pub(crate) fn code_of<T>(entries: &[Entry<T>]) -> u8 {
     if entries.iter().all(|entry| entry.outcome.is_ok()) { sysexits::OK } else { sysexits::REFUSED }
 }
 

@@ -1,14 +1,13 @@
 //! `hastmonctl dump --short`: the configuration in few words, to be looked at or written to a file.
 
-use std::fs::{self, OpenOptions};
-use std::io::Write as _;
-use std::os::unix::fs::OpenOptionsExt as _;
+use std::fs::{self};
 use std::path::Path;
 
 use hastmon_core::config::{self, Files, NotShort, Short};
 
 use crate::config_file::LoadError;
 use crate::ctl::client::ControlError;
+use crate::text_file;
 
 /// The short form of a configuration, with its secrets, and a word for whoever expected another one.
 ///
@@ -42,25 +41,13 @@ pub(crate) fn write(path: &Path, source: &Path, text: &str) -> Result<(), Contro
     }
     // A terminal or a pipe is written to, not replaced.
     if fs::metadata(path).is_ok_and(|found| !found.is_file()) {
-        return OpenOptions::new()
-            .write(true)
-            .open(path)
-            .and_then(|mut file| file.write_all(text.as_bytes()))
-            .map_err(failed);
+        return fs::write(path, text).map_err(failed);
     }
     let path = path.canonicalize().unwrap_or_else(|_| path.to_path_buf());
     let mut beside = path.clone().into_os_string();
     beside.push(format!(".{}", std::process::id()));
-    let written = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&beside).and_then(|mut file| {
-        file.write_all(text.as_bytes())?;
-        file.sync_all()?;
-        fs::rename(&beside, &path)
-    });
-    written.map_err(|source| {
-        // The reason stands above all; what is left of it is of no use.
-        let _ = fs::remove_file(&beside);
-        failed(source)
-    })
+    text_file::create(beside.as_ref(), text).map_err(failed)?;
+    fs::rename(&beside, &path).inspect_err(|_| _ = fs::remove_file(&beside)).map_err(failed)
 }
 
 #[cfg(test)]

@@ -17,21 +17,15 @@ pub(crate) fn test_exec(args: &CtlArgs, name: &str, yes: bool) -> Result<u8, Con
     let (config, _) = Source::new(&args.common)?.read()?;
     let Some(resource) = config.resource(name) else {
         let known = config.resources.iter().map(|resource| resource.name.as_str());
-        log::error!("{}", no_resource(name, known));
-        return Ok(sysexits::REFUSED);
+        return Err(ControlError::Refused(no_resource(name, known)));
     };
     let control: PathBuf = args.control.clone().unwrap_or_else(|| config.control.clone().into());
+    let unsure = |possible| Objections { possible, ..Objections::default() };
     let objections = match status(&control, &[name.to_string()]) {
-        Err(error) => Objections {
-            possible: vec![error, format!("Without a daemon nobody knows whether {name} runs on another node")],
-            ..Objections::default()
-        },
+        Err(error) => unsure(vec![error, format!("Without a daemon nobody knows whether {name} runs on another node")]),
         Ok(entries) => match entries.into_iter().next().map(|entry| entry.outcome) {
             Some(Ok(here)) => Objections::to(name, &here, &ask_others(&config, resource)?),
-            _ => Objections {
-                possible: vec![format!("The daemon here has not read of {name} yet (hastmonctl reload)")],
-                ..Objections::default()
-            },
+            _ => unsure(vec![format!("The daemon here has not read of {name} yet (hastmonctl reload)")]),
         },
     };
     if let Some(why) = why_not(name, &objections, yes) {

@@ -5,9 +5,9 @@ mod by_hand;
 mod edits;
 pub(crate) mod service;
 
+use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
-use std::thread;
 use std::time::Duration;
 
 use hastmon_core::pause::Paused;
@@ -151,7 +151,7 @@ fn refuse(code: u8, why: &str) -> Result<u8, ControlError> {
 /// Another program than the installed one would be started.
 fn hides_installed(service: &Service) -> Option<String> {
     let (program, file) = (service.program.display(), service.defined_in.display());
-    match service.version() {
+    match service::version_of(&service.program) {
         Ok(version) if version == VERSION => None,
         Ok(version) => Some(format!(
             "{file} starts {program}, which is hastmon {version}; this hastmonctl is {VERSION}.\n\
@@ -187,7 +187,6 @@ fn restart(
 
 /// How it is when no pause of another node's upgrade is left. That one would end under the restart here, and its end is heard here only a moment after
 /// the command there has ended.
-#[expect(clippy::disallowed_methods, reason = "hastmonctl has no loop that this could hold up")]
 fn after_other_upgrades(control: &Path, mut seen: Vec<Seen>) -> Result<Vec<Seen>, String> {
     let until = clock::now() + PATIENCE;
     while let Some((name, node)) = seen.iter().find_map(|seen| Some((&seen.name, seen.upgraded_on.as_ref()?))) {
@@ -196,7 +195,7 @@ fn after_other_upgrades(control: &Path, mut seen: Vec<Seen>) -> Result<Vec<Seen>
                 "{name} is paused for the upgrade of {node}. Wait until that has ended; if it has failed, mend it, then: hastmonctl resume all"
             ));
         }
-        thread::sleep(LOOK_EVERY);
+        crate::ctl::sleep(LOOK_EVERY);
         seen = Seen::all(&status(control, &[ALL_RESOURCES.to_string()])?);
     }
     Ok(seen)
@@ -265,7 +264,6 @@ fn change(control: &Path, names: &[String], request: &Request) -> Result<bool, C
 }
 
 /// A resource that does not become what it was.
-#[expect(clippy::disallowed_methods, reason = "hastmonctl has no loop that this could hold up")]
 fn wait_until_settled(control: &Path, before: &[Seen]) -> Option<String> {
     let until = clock::now() + PATIENCE;
     loop {
@@ -275,7 +273,7 @@ fn wait_until_settled(control: &Path, before: &[Seen]) -> Option<String> {
         if clock::now() >= until {
             return Some(other.name.clone());
         }
-        thread::sleep(LOOK_EVERY);
+        crate::ctl::sleep(LOOK_EVERY);
     }
 }
 
@@ -308,9 +306,7 @@ fn next(entries: &[Entry<ResourceStatus>]) -> String {
     let details = entries.iter().filter_map(|entry| entry.outcome.as_ref().ok()?.detail.as_ref());
     let others =
         details.flat_map(|detail| detail.nodes.iter().filter(|of| of.node != detail.node).map(|of| of.node.as_str()));
-    let mut others: Vec<&str> = others.collect();
-    others.sort_unstable();
-    others.dedup();
+    let others = Vec::from_iter(BTreeSet::from_iter(others));
     match others.as_slice() {
         [] => String::new(),
         others => format!("The same on the other nodes, one after the other: {}\n", others.join(" ")),

@@ -12,7 +12,8 @@ use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
 use serde_json::{Value, json};
 
-use crate::os::log::format_line;
+use crate::os::log::clean;
+use crate::text::wrap;
 
 /// The version of what `status --json` prints; docs/status.schema.json describes it. It grows when something is removed or means something else.
 const SCHEMA: u32 = 1;
@@ -261,28 +262,14 @@ pub(crate) fn sentences(sentences: &[(String, String)], zone: &TimeZone) -> Stri
             let _ = writeln!(text, "{gap}{heading}:");
             last = Some(heading);
         }
-        text += &wrap(&in_zone(sentence, zone));
+        text += &item(&in_zone(sentence, zone));
     }
     text
 }
 
 /// A sentence as an item of a list. It may repeat what a script has printed, or another node has said.
-fn wrap(sentence: &str) -> String {
-    let sentence = format_line(None, format_args!("{sentence}"));
-    let mut text = String::from("  -");
-    let mut column = text.len();
-    for word in sentence.split(' ') {
-        let length = word.chars().count();
-        if column + 1 + length > WIDTH {
-            text += "\n   ";
-            column = 3;
-        }
-        text.push(' ');
-        text += word;
-        column += 1 + length;
-    }
-    text.push('\n');
-    text
+fn item(sentence: &str) -> String {
+    format!("  - {}\n", wrap(&clean(sentence), WIDTH - "  - ".len()).join("\n    "))
 }
 
 #[cfg(test)]

@@ -279,7 +279,8 @@ impl Callers {
 
     /// The two connections of a primary; `None` when one is gone.
     pub(super) fn hand_over(&mut self, asks: ConnId, answers: ConnId) -> Option<[TcpStream; 2]> {
-        let (asks, answers) = (self.open.remove(&asks), self.open.remove(&answers));
-        Some([asks?.stream.into_network()?, answers?.stream.into_network()?])
+        let [asks, answers] = [asks, answers].map(|conn| self.open.remove(&conn));
+        let (Stream::Network(asks), Stream::Network(answers)) = (asks?.stream, answers?.stream) else { return None };
+        Some([asks, answers])
     }
 }

@@ -12,11 +12,10 @@ use std::time::Duration;
 use hastmon_core::config::{Config, Part, Program, Resource};
 use hastmon_core::daemon::{Daemon, Input};
 use hastmon_core::event::{Event, GiveUp, RoleReason};
-use hastmon_core::supervisor::Supervisor;
 use hastmon_core::types::Role;
 use hastmon_parts::address;
 use hastmon_parts::watch::Holds;
-use rustix::process::{Pid, Signal, kill_process_group};
+use rustix::process::{Signal, kill_process_group};
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 use tokio::process::Command;
@@ -27,7 +26,7 @@ use crate::ipc::watched;
 use crate::os::clock;
 use crate::os::realtime::Starter;
 use crate::parts::{CHECK, ROOM};
-use crate::script::prepare;
+use crate::script::{group_of, prepare};
 
 /// So often is looked at what stands by: a disk or a unit does not go within moments.
 const LOOK_EVERY: Duration = Duration::from_secs(60);
@@ -78,11 +77,7 @@ impl Links {
 
 /// All resources that have parts, but for those that are only watched here.
 pub(super) fn subjects(daemon: &Daemon) -> Vec<Subject> {
-    let subject = |of: &Supervisor| {
-        let settings = of.settings();
-        subject(settings, &daemon.config().node, of.role())
-    };
-    daemon.resources().iter().filter_map(subject).collect()
+    daemon.resources().iter().filter_map(|of| subject(of.settings(), &daemon.config().node, of.role())).collect()
 }
 
 fn subject(settings: &Resource, node: &str, role: Role) -> Option<Subject> {
@@ -100,6 +95,13 @@ pub(super) const fn may_be_of_parts(event: &Event) -> bool {
     matches!(event, Event::RoleChanged { reason: RoleReason::GaveUp(GiveUp::StartsFailed(_)), .. })
 }
 
+/// The [`subjects`] of this moment; `None` when the daemon ends.
+async fn ask_loop(news: &mpsc::Sender<News>) -> Option<Vec<Subject>> {
+    let (asks, answer) = oneshot::channel();
+    news.send(News::Subjects(asks)).await.ok()?;
+    answer.await.ok()
+}
+
 /// Looks, as long as this process lives: at all until their parts can work, and then now and then at what stands by. `changed`: another configuration is
 /// in force, or starts have failed.
 pub(super) async fn watch(news: mpsc::Sender<News>, starter: Rc<Starter>, changed: Rc<Notify>) {
@@ -109,11 +111,7 @@ pub(super) async fn watch(news: mpsc::Sender<News>, starter: Rc<Starter>, change
     // The next look at all of them. Before that, a link that has changed concerns those with an address alone.
     let mut due = None;
     loop {
-        let (asks, answer) = oneshot::channel();
-        if news.send(News::Subjects(asks)).await.is_err() {
-            return;
-        }
-        let Ok(subjects) = answer.await else { return };
+        let Some(subjects) = ask_loop(&news).await else { return };
         seen = subjects.iter().filter_map(|subject| seen.remove_entry(&subject.resource)).collect();
         links = if subjects.iter().any(Subject::has_address) { links.or_else(Links::watch) } else { None };
         let (mut pause, is_for_all) = (LOOK_EVERY, due.is_none());
@@ -155,11 +153,7 @@ pub(super) async fn keep_room(news: mpsc::Sender<News>, starter: Rc<Starter>) {
     let mut lacking = BTreeSet::new();
     loop {
         tokio::time::sleep(if lacking.is_empty() { KEEP_ROOM_EVERY } else { LOOK_AGAIN }).await;
-        let (asks, answer) = oneshot::channel();
-        if news.send(News::Subjects(asks)).await.is_err() {
-            return;
-        }
-        let Ok(subjects) = answer.await else { return };
+        let Some(subjects) = ask_loop(&news).await else { return };
         let lack = match lack_room(&starter, &subjects).await {
             Ok(lack) => lack,
             Err(error) => {
@@ -237,7 +231,7 @@ async fn look(starter: &Starter, subject: &Subject) -> io::Result<Result<(), Str
 async fn run(starter: &Starter, mut command: Command) -> io::Result<Option<Output>> {
     command.stdout(Stdio::piped()).stderr(Stdio::null()).kill_on_drop(true);
     let child = starter.start(command).await?;
-    let group = child.id().and_then(|pid| Pid::from_raw(pid.cast_signed()));
+    let group = group_of(&child);
     let Ok(output) = tokio::time::timeout(LONGEST_LOOK, child.wait_with_output()).await else {
         // Fails only when the group is gone.
         group.into_iter().for_each(|group| _ = kill_process_group(group, Signal::KILL));

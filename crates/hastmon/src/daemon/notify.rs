@@ -9,10 +9,9 @@ use std::time::Duration;
 use hastmon_core::event::Event;
 use hastmon_core::hooks::{Exit, Outcome};
 use hastmon_core::time::Instant;
-use rustix::process::{Pid, Signal, kill_process_group};
 use serde::Serialize;
 use tokio::io::AsyncWriteExt as _;
-use tokio::process::{ChildStderr, Command};
+use tokio::process::Command;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
@@ -21,7 +20,7 @@ use crate::history::Record;
 use crate::os::alarm::sleep_until;
 use crate::os::clock;
 use crate::os::realtime::Starter;
-use crate::script::{how_ended, why_not_started};
+use crate::script::{errand, why_not_started};
 
 /// Events that may wait for their call. More would be told when they are old; those that are left out are counted.
 const MAX_WAITING: usize = 64;
@@ -33,8 +32,6 @@ const INTERVAL: Duration = Duration::from_secs(10);
 const CALL_TIME: Duration = Duration::from_secs(30);
 /// At its end the daemon waits so long for what it has to tell last: that a `stop` has failed, say.
 const END_TIME: Duration = Duration::from_secs(2);
-/// Bytes of what a call says of its failure.
-const MAX_SAID: usize = 1024;
 
 /// How it went so far.
 #[derive(Debug, Default)]
@@ -155,7 +152,7 @@ impl Caller {
             .env("HASTMON_RESOURCE", record.resource.as_deref().unwrap_or_default())
             .env("HASTMON_NODE", &record.node)
             .env("HASTMON_EVENT", record.event.kind())
-            .env("HASTMON_TEXT", crate::os::log::format_line(None, format_args!("{}", record.text)))
+            .env("HASTMON_TEXT", crate::os::log::clean(&record.text))
             .stdin(Stdio::piped())
             .stdout(Stdio::null())
             .stderr(Stdio::piped())
@@ -164,33 +161,15 @@ impl Caller {
             Ok(child) => child,
             Err(error) => return (Outcome::Ended(Exit::NotStarted(why_not_started(path, &error))), Vec::new()),
         };
-        let group = child.id().and_then(|pid| Pid::from_raw(pid.cast_signed()));
-        let (input, errors) = (child.stdin.take(), child.stderr.take());
+        let input = child.stdin.take();
         let talk = async {
-            if let Some(mut input) = input {
-                // A script that does not want to know has heard of it nevertheless.
-                let _ = input.write_all(text).await;
-            }
-            child.wait().await
+            // A script that does not want to know has heard of it nevertheless.
+            let _ = async { input?.write_all(text).await.ok() }.await;
+            std::future::pending::<()>().await
         };
-        let outcome = match tokio::time::timeout(CALL_TIME, talk).await {
-            Ok(ended) => Outcome::Ended(how_ended(ended)),
-            Err(_) => {
-                // Fails only when the group is gone.
-                group.into_iter().for_each(|group| _ = kill_process_group(group, Signal::KILL));
-                Outcome::TimedOut(CALL_TIME)
-            }
-        };
-        (outcome, errors.map(said).unwrap_or_default())
+        let (ended, said) = errand::end(child, tokio::time::timeout(CALL_TIME, talk)).await;
+        (ended.map_or(Outcome::TimedOut(CALL_TIME), Outcome::Ended), said)
     }
-}
-
-/// What stands in the pipe: as much as fits is all that is wanted, and a script that writes more ends for want of a reader.
-fn said(errors: ChildStderr) -> Vec<String> {
-    let mut text = [0; MAX_SAID];
-    let read = rustix::io::read(&errors, &mut text).unwrap_or(0);
-    let text = String::from_utf8_lossy(text.get(..read).unwrap_or_default()).into_owned();
-    text.lines().map(ToString::to_string).collect()
 }
 
 /// How many calls may be made now.

@@ -104,7 +104,7 @@ impl Notebook {
 
     /// Notes that a call begins; its mark.
     pub(super) fn begin(&self, id: u64, hook: Hook) -> String {
-        let mark = self.mark(id);
+        let mark = format!("{:016x}-{id}", self.random);
         self.noted.set(Some(id));
         // Only the end of this worker at the wrong moment makes it matter.
         if let Err(error) = self.write(&format!("{mark} {} {hook}", self.session)) {
@@ -192,10 +192,6 @@ impl Notebook {
             }
             tokio::time::sleep(POLL).await;
         }
-    }
-
-    fn mark(&self, id: u64) -> String {
-        format!("{:016x}-{id}", self.random)
     }
 
     fn write(&self, note: &str) -> io::Result<()> {

@@ -24,7 +24,7 @@ use crate::fence;
 use crate::os::realtime::Starter;
 use crate::os::{heap, process, reboot};
 use crate::script::output::Output;
-use crate::script::{how_ended, prepare, why_not_started};
+use crate::script::{group_of, how_ended, prepare, why_not_started};
 
 /// Calls whose output is still read when they are over, because something that they have left running holds it open: one for each service
 /// that `start` has left, some for those of before. A script that leaves something behind at every call would take all descriptors.
@@ -262,7 +262,7 @@ impl Scripts {
 
 /// A call has its process. What it was told meanwhile it hears now.
 fn note_start(running: &Running, id: u64, child: &Child) {
-    let pid = child.id().and_then(|pid| Pid::from_raw(pid.cast_signed()));
+    let pid = group_of(child);
     if let Some(group) = running.borrow_mut().get_mut(&id).filter(|group| group.id.is_none()) {
         group.id = pid;
         group.signal();
@@ -313,7 +313,7 @@ pub(super) fn reboot(resource: &str) {
             log::error!(target: &resource, "cannot reboot this host: {error}");
         }
     };
-    if std::thread::Builder::new().name("reboot".to_string()).spawn(act.clone()).is_err() {
+    if crate::os::thread::spawn("reboot", act.clone()).is_err() {
         act();
     }
 }

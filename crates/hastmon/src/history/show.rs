@@ -8,11 +8,10 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
-use serde::Deserialize;
 
 use super::Line;
 use super::reader::{Reader, Wanted};
-use crate::os::log::format_line;
+use crate::os::log::{clean, format_line};
 
 /// With `-f`, events are looked for so often: soon enough for who watches, and no work for the machine.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
@@ -82,7 +81,7 @@ impl<W: Write> Printer<W> {
         write!(self.out, "{second}.{:03} ", line.unix_ms % 1000)?;
         self.second = Some((unix_s, second));
         let text = format_line(line.resource.as_deref(), format_args!("{}", line.text));
-        let node = format_line(None, format_args!("{}", line.node));
+        let node = clean(&line.node);
         // In the form of the log.
         let level: String = line.level.chars().filter(char::is_ascii_alphabetic).collect();
         write!(self.out, "{node} [{}] {text}", level.to_ascii_uppercase())?;
@@ -91,8 +90,8 @@ impl<W: Write> Printer<W> {
         }
         self.out.write_all(b"\n")?;
         if line.kind == "hook_ended" {
-            for printed in output_of(raw) {
-                writeln!(self.out, "    | {}", format_line(None, format_args!("{printed}")))?;
+            for printed in output_of(raw).unwrap_or_default() {
+                writeln!(self.out, "    | {}", clean(&printed))?;
             }
         }
         Ok(())
@@ -100,17 +99,9 @@ impl<W: Write> Printer<W> {
 }
 
 /// The last lines that a hook has printed.
-fn output_of(raw: &[u8]) -> Vec<String> {
-    #[derive(Deserialize)]
-    struct Ended {
-        detail: Detail,
-    }
-    #[derive(Deserialize)]
-    struct Detail {
-        #[serde(default)]
-        output: Vec<String>,
-    }
-    serde_json::from_slice::<Ended>(raw).map(|ended| ended.detail.output).unwrap_or_default()
+fn output_of(raw: &[u8]) -> Option<Vec<String>> {
+    let mut line: serde_json::Value = serde_json::from_slice(raw).ok()?;
+    serde_json::from_value(line.pointer_mut("/detail/output")?.take()).ok()
 }
 
 #[cfg(test)]

@@ -2,6 +2,8 @@
 
 use std::fmt::Write as _;
 
+use crate::text::wrap;
+
 /// Columns of a line of running text.
 const WIDTH: usize = 78;
 /// Columns before the text of a section, and before what is set off in it.
@@ -207,30 +209,21 @@ impl Page {
     /// Ends the paragraph.
     fn flush(&mut self) {
         let text = joined(&core::mem::take(&mut self.pieces));
-        let mut line = String::new();
-        for word in text.split(' ').filter(|word| !word.is_empty()) {
-            if !line.is_empty() && self.indent + line.chars().count() + 1 + word.chars().count() > WIDTH {
-                self.line(&core::mem::take(&mut line));
-            }
-            if !line.is_empty() {
-                line.push(' ');
-            }
-            line.push_str(word);
-        }
-        if !line.is_empty() || self.mark.is_some() {
-            self.line(&line);
+        let text = text.split_ascii_whitespace().collect::<Vec<_>>().join(" ");
+        if !text.is_empty() || self.mark.is_some() {
+            wrap(&text, WIDTH.saturating_sub(self.indent)).iter().for_each(|line| self.line(line));
         }
     }
 
     /// Macros within a line, and what stands between them.
     fn inline(&mut self, words: &[String]) -> Vec<Piece> {
-        let mut pieces = Vec::new();
+        let mut pieces: Vec<Piece> = Vec::new();
         let mut rest = words;
         while let Some((word, after)) = rest.split_first() {
             rest = after;
             match word.as_str() {
                 "No" | "Ta" => {}
-                "Ns" => join_last(&mut pieces),
+                "Ns" => pieces.last_mut().into_iter().for_each(|last| last.joins_next = true),
                 "Op" | "Pq" | "Dq" | "Ql" => {
                     // To the end of the line, but for what closes the sentence.
                     let end = rest.iter().rposition(|word| !closes(word)).map_or(0, |last| last + 1);
@@ -283,13 +276,6 @@ impl Page {
             ("Xr", [page, section]) => Vec::from([Piece::word(format!("{page}({section})"))]),
             (_, words) => words.iter().map(Piece::word).collect(),
         }
-    }
-}
-
-/// The next piece follows without a space.
-fn join_last(pieces: &mut [Piece]) {
-    if let Some(last) = pieces.last_mut() {
-        last.joins_next = true;
     }
 }
 

@@ -26,12 +26,13 @@ pub struct Filesystem {
 /// It does not exist, or may not be looked at.
 pub fn of(path: &Path) -> io::Result<Filesystem> {
     let (kind, numbers) = (statfs(path)?, statvfs(path)?);
+    let (is_memory, is_overlay, is_noexec) = traits(&kind, numbers.f_flag);
     Ok(Filesystem {
-        is_memory: is_memory(&kind),
-        is_of_container: is_overlay(&kind) && is_in_container(),
+        is_memory,
+        is_of_container: is_overlay && is_in_container(),
         is_read_only: numbers.f_flag.contains(StatVfsMountFlags::RDONLY),
         is_full: numbers.f_blocks > 0 && numbers.f_bavail == 0,
-        is_noexec: is_noexec(numbers.f_flag),
+        is_noexec,
     })
 }
 
@@ -41,47 +42,22 @@ fn is_in_container() -> bool {
         || std::env::var_os("KUBERNETES_SERVICE_HOST").is_some()
 }
 
-/// The numbers of file systems, from `linux/magic.h`.
+/// What each system tells in its own way: whether it is in memory, an overlay, and mounted noexec.
 #[cfg(target_os = "linux")]
-mod magic {
-    pub(super) const TMPFS: i128 = 0x0102_1994;
-    pub(super) const RAMFS: i128 = 0x8584_58f6;
-    pub(super) const OVERLAYFS: i128 = 0x794c_7630;
+fn traits(kind: &StatFs, flags: StatVfsMountFlags) -> (bool, bool, bool) {
+    // From `linux/magic.h`.
+    const TMPFS: i128 = 0x0102_1994;
+    const RAMFS: i128 = 0x8584_58f6;
+    const OVERLAYFS: i128 = 0x794c_7630;
+    let kind = i128::from(kind.f_type);
+    (matches!(kind, TMPFS | RAMFS), kind == OVERLAYFS, flags.contains(StatVfsMountFlags::NOEXEC))
 }
 
-#[cfg(target_os = "linux")]
-fn is_memory(kind: &StatFs) -> bool {
-    matches!(i128::from(kind.f_type), magic::TMPFS | magic::RAMFS)
-}
-
-#[cfg(target_os = "linux")]
-fn is_overlay(kind: &StatFs) -> bool {
-    i128::from(kind.f_type) == magic::OVERLAYFS
-}
-
-#[cfg(target_os = "linux")]
-fn is_noexec(flags: StatVfsMountFlags) -> bool {
-    flags.contains(StatVfsMountFlags::NOEXEC)
-}
-
+/// FreeBSD tells only the first here.
 #[cfg(not(target_os = "linux"))]
-fn is_memory(kind: &StatFs) -> bool {
-    let name = kind.f_fstypename.iter().map(|letter| {
-        let [byte] = letter.to_ne_bytes();
-        byte
-    });
-    name.take_while(|byte| *byte != 0).eq(*b"tmpfs")
-}
-
-#[cfg(not(target_os = "linux"))]
-fn is_overlay(_: &StatFs) -> bool {
-    false
-}
-
-/// FreeBSD does not tell it here.
-#[cfg(not(target_os = "linux"))]
-fn is_noexec(_: StatVfsMountFlags) -> bool {
-    false
+fn traits(kind: &StatFs, _: StatVfsMountFlags) -> (bool, bool, bool) {
+    let name = kind.f_fstypename.iter().flat_map(|letter| letter.to_ne_bytes());
+    (name.take_while(|byte| *byte != 0).eq(*b"tmpfs"), false, false)
 }
 
 #[cfg(test)]

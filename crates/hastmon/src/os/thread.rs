@@ -14,12 +14,20 @@ pub async fn run<T: Send + 'static>(name: &'static str, work: impl FnOnce() -> T
     // It must not end while it is being detached: glibc may read its stack then, which is given back at once in a worker.
     let (detached, may_end) = oneshot::channel::<()>();
     // Not joined: it may outlive the loop. Nobody may wait any more when it is done.
-    std::thread::Builder::new().name(name.to_owned()).spawn(move || {
+    spawn(name, move || {
         drop(done.send(work()));
         let _ = may_end.blocking_recv();
     })?;
     drop(detached);
     outcome.await.map_err(io::Error::other)
+}
+
+/// Starts a thread that nobody waits for.
+///
+/// # Errors
+/// The system has none to give.
+pub fn spawn(name: &str, work: impl FnOnce() + Send + 'static) -> io::Result<()> {
+    std::thread::Builder::new().name(name.to_owned()).spawn(work).map(drop)
 }
 
 #[cfg(test)]

@@ -254,11 +254,6 @@ impl Checked {
         }
     }
 
-    /// More resources may be started at once than have a turn.
-    fn some_may_wait(&self) -> bool {
-        self.resources.len() > usize::try_from(self.max_hooks).unwrap_or(usize::MAX)
-    }
-
     /// Errors and warnings alone, a line each.
     pub(crate) fn complaints(&self) -> String {
         let lines =
@@ -276,7 +271,7 @@ impl Checked {
                 let _ = writeln!(text, "  have these nodes in their file          {progress}");
             }
         }
-        if self.some_may_wait() {
+        if self.resources.len() > usize::try_from(self.max_hooks).unwrap_or(usize::MAX) {
             let (many, max_hooks) = (self.resources.len(), self.max_hooks);
             text += &format!(
                 "\n{many} resources, of which {max_hooks} are started at a time (max_hooks): when more are to be started at once, the others \
@@ -324,39 +319,31 @@ impl Checked {
 
 /// `now`: how many nodes may fail at this moment, when that is known.
 fn write_consequences(text: &mut String, name: &str, found: &Consequences, now: Option<u32>) -> std::fmt::Result {
-    let seconds = |span: Duration| format!("{:.2} s", span.as_secs_f64());
+    let seconds = |span: Duration, more: &str| format!("{:.2} s{more}", span.as_secs_f64());
     let (nodes, list) = (found.nodes.len(), found.nodes.join(" "));
     writeln!(text, "\n{name}:")?;
-    writeln!(text, "  a silent primary is noticed after       {}", seconds(found.detection))?;
+    let mut row = |what: &str, value: String| writeln!(text, "  {what:40}{value}");
+    row("a silent primary is noticed after", seconds(found.detection, ""))?;
     if let Some(why) = &found.stays_down {
-        writeln!(text, "  power loss, or a killed daemon          NOT started elsewhere: {why}")?;
+        row("power loss, or a killed daemon", format!("NOT started elsewhere: {why}"))?;
     } else {
         // Of two nodes the other one has to be turned off first.
-        let limit = if nodes == 2 { "and what the fence script takes" } else { "at most" };
-        writeln!(text, "  power loss: started elsewhere after     {} {limit}", seconds(found.takeover))?;
-        writeln!(
-            text,
-            "  killed daemon: started elsewhere after  {} at most (unless it is started again)",
-            seconds(found.after_killed_daemon)
-        )?;
-        writeln!(
-            text,
-            "  longest interruption                    {} (with a start that takes all of its time)",
-            seconds(found.longest_interruption)
-        )?;
+        let limit = if nodes == 2 { " and what the fence script takes" } else { " at most" };
+        row("power loss: started elsewhere after", seconds(found.takeover, limit))?;
+        let killed = seconds(found.after_killed_daemon, " at most (unless it is started again)");
+        row("killed daemon: started elsewhere after", killed)?;
+        row("longest interruption", seconds(found.longest_interruption, " (with a start that takes all of its time)"))?;
     }
     let may_fail = if found.may_fail == 0 { "none".to_string() } else { format!("any {}", found.may_fail) };
     // Of two nodes the one that is left has the other one turned off, and needs no vote of it.
     let needed = if nodes == 2 && found.may_fail > 0 { String::new() } else { format!("{} needed, ", found.needed) };
     let than_now = nodes::than_now(found.may_fail, now);
-    writeln!(
-        text,
-        "  nodes                                   {nodes} ({list}); {needed}{may_fail} may fail{than_now}"
-    )?;
-    let watchdogs =
-        if found.watchdogs.is_empty() { "none by role_on_start".to_string() } else { found.watchdogs.join(" ") };
-    writeln!(text, "  may run it                              {}", found.runners.join(" "))?;
-    writeln!(text, "  watchdogs                               {watchdogs}")
+    row("nodes", format!("{nodes} ({list}); {needed}{may_fail} may fail{than_now}"))?;
+    row("may run it", found.runners.join(" "))?;
+    row(
+        "watchdogs",
+        if found.watchdogs.is_empty() { "none by role_on_start".into() } else { found.watchdogs.join(" ") },
+    )
 }
 
 fn json_of(name: &str, found: &Consequences, now: Option<&u32>) -> Value {

@@ -16,14 +16,15 @@ use hastmon_core::types::{Role, State};
 use hastmon_core::wire::detail::NodeDetail;
 use hastmon_core::wire::reply::{Entry, ResourceStatus, SwitchoverReply};
 use hastmon_core::wire::request::Request;
-use tokio::signal::unix::{SignalKind, signal};
+use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
+use signal_hook::iterator::Signals;
 
 use self::report::{End, Leg, Report, Way, s};
 use crate::cli::{CtlArgs, Drill};
 use crate::config_file::Source;
 use crate::ctl::client::{ControlError, ask_within, confirms, control_in_use, print, status};
 use crate::history::reader::{Reader, Wanted};
-use crate::os::{clock, sysexits};
+use crate::os::{clock, sysexits, thread};
 
 /// How often is looked, while something is waited for.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
@@ -325,10 +326,9 @@ impl Cluster for Here {
         ask_within(&self.control, &request, SwitchoverReply::decode, None).map_err(|error| error.to_string())
     }
 
-    #[expect(clippy::disallowed_methods, reason = "hastmonctl has no loop that this could hold up")]
     fn pause(&mut self) -> Duration {
         let began = clock::now();
-        std::thread::sleep(LOOK_EVERY);
+        crate::ctl::sleep(LOOK_EVERY);
         clock::now().since(began)
     }
 
@@ -347,22 +347,11 @@ impl Cluster for Here {
 /// Makes the drill, and tells what came of it.
 pub(crate) fn drill(args: &CtlArgs, what: &Drill) -> Result<u8, ControlError> {
     let control = control_in_use(args)?;
-    let is_interrupted = Arc::new(AtomicBool::new(false));
-    let mut here = Here {
-        control,
-        resource: what.resource.clone(),
-        is_interrupted: Arc::clone(&is_interrupted),
-        shows_legs: !what.json,
-    };
-    let mut report = Report {
-        resource: what.resource.clone(),
-        rounds: what.rounds,
-        from: None,
-        to: what.to.clone(),
-        legs: Vec::new(),
-        end: End::Done,
-        runs_on: None,
-    };
+
+    let mut here =
+        Here { control, resource: what.resource.clone(), is_interrupted: Arc::default(), shows_legs: !what.json };
+    let mut report =
+        Report { resource: what.resource.clone(), rounds: what.rounds, to: what.to.clone(), ..Report::default() };
     // Who has to be told that it cannot be is not asked first.
     match here.look().map(|seen| (seen.ready_to_go(), seen)) {
         Ok((Ready::Not(why), seen)) => {
@@ -379,7 +368,7 @@ pub(crate) fn drill(args: &CtlArgs, what: &Drill) -> Result<u8, ControlError> {
     if !what.yes && !confirms(&warning(), "the service may be interrupted", "begin")? {
         return Ok(sysexits::USAGE);
     }
-    watch_signals(is_interrupted)?;
+    watch_signals(Arc::clone(&here.is_interrupted))?;
     show(&Run { cluster: &mut here, report }.all(), what)
 }
 
@@ -390,53 +379,29 @@ fn show(report: &Report, what: &Drill) -> Result<u8, ControlError> {
     } else if !report.legs.is_empty() {
         print(&format!("{}\n{done} of {} rounds. {}\n", report.summary(), report.rounds, report.state()))?;
     }
-    Ok(match &report.end {
-        End::Done => sysexits::OK,
-        End::Refused(why) => {
-            log::error!("{why}. Nothing was done.");
-            sysexits::REFUSED
-        }
-        End::Interrupted => {
-            log::error!("Interrupted after {done} of {} rounds. {}", report.rounds, report.state());
-            sysexits::REFUSED
-        }
-        End::DoesNotStay(why) => {
-            log::error!("The drill has failed: {why}. {}", report.state());
-            sysexits::REFUSED
-        }
+    Err(ControlError::Refused(match &report.end {
+        End::Done => return Ok(sysexits::OK),
+        End::Refused(why) => format!("{why}. Nothing was done."),
+        End::Interrupted => format!("Interrupted after {done} of {} rounds. {}", report.rounds, report.state()),
+        End::DoesNotStay(why) => format!("The drill has failed: {why}. {}", report.state()),
         End::Failed(why) => {
             let (round, way) = report.legs.last().map_or((1, Way::There), |leg| (leg.round, leg.way));
-            log::error!("The drill has ended in round {round}, on the way {}: {why}. {}", way.as_str(), report.state());
-            sysexits::REFUSED
+            format!("The drill has ended in round {round}, on the way {}: {why}. {}", way.as_str(), report.state())
         }
-    })
+    }))
 }
 
 /// A signal that would end this program between two switchovers must not leave the resource where it does not belong.
 fn watch_signals(is_interrupted: Arc<AtomicBool>) -> io::Result<()> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let (mut int, mut term, mut hup) = {
-        let _inside = runtime.enter();
-        (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?, signal(SignalKind::hangup())?)
-    };
-    std::thread::Builder::new().spawn(move || {
-        runtime.block_on(async {
-            loop {
-                tokio::select! {
-                    _ = int.recv() => {}
-                    _ = term.recv() => {}
-                    _ = hup.recv() => {}
-                }
-                is_interrupted.store(true, Ordering::Relaxed);
-                // Nobody may read it any more.
-                let _ = writeln!(
-                    io::stderr(),
-                    "Interrupted: the switchover that runs is waited for, then the resource comes back."
-                );
-            }
-        });
-    })?;
-    Ok(())
+    let mut signals = Signals::new([SIGINT, SIGTERM, SIGHUP])?;
+    thread::spawn("signals", move || {
+        for _ in signals.forever() {
+            is_interrupted.store(true, Ordering::Relaxed);
+            let told = "Interrupted: the switchover that runs is waited for, then the resource comes back.";
+            // Nobody may read it any more.
+            let _ = writeln!(io::stderr(), "{told}");
+        }
+    })
 }
 
 /// What is known of how long the script takes.

@@ -99,9 +99,10 @@ impl Leg {
 }
 
 /// How a drill has ended.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub(crate) enum End {
     /// All rounds were made.
+    #[default]
     Done,
     /// Nothing was begun: why.
     Refused(String),
@@ -114,7 +115,7 @@ pub(crate) enum End {
 }
 
 /// All that there is to tell.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Report {
     pub(crate) resource: String,
     /// Rounds that were asked for.

@@ -4,9 +4,7 @@
 mod questions;
 
 use std::fmt::Write as _;
-use std::fs::OpenOptions;
-use std::io::{self, IsTerminal as _, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
+use std::io::{self, IsTerminal as _};
 use std::path::Path;
 
 use hastmon_core::config::{self, NodeName};
@@ -17,6 +15,7 @@ use crate::config_file::{LoadError, Source};
 use crate::ctl::client::ControlError;
 use crate::ctl::upgrade::service::SYSTEMD;
 use crate::os::host;
+use crate::text_file;
 
 /// The letters of a secret: 64, so that each is worth 6 bits.
 const LETTERS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
@@ -119,16 +118,9 @@ fn secret() -> io::Result<Zeroizing<String>> {
     Ok(Zeroizing::new(letters.map(|letter| char::from(*letter)).collect()))
 }
 
-/// Whole or not at all, and never over another file.
 fn write(path: &Path, text: &str) -> Result<(), ControlError> {
-    let failed = |source| ControlError::Write { path: path.to_path_buf(), source };
-    path.parent().map_or(Ok(()), std::fs::create_dir_all).map_err(failed)?;
-    let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path).map_err(failed)?;
-    file.write_all(text.as_bytes()).and_then(|()| file.sync_all()).map_err(|source| {
-        // What was written of it is no configuration.
-        let _ = std::fs::remove_file(path);
-        failed(source)
-    })
+    let written = path.parent().map_or(Ok(()), std::fs::create_dir_all).and_then(|()| text_file::create(path, text));
+    written.map_err(|source| ControlError::Write { path: path.to_owned(), source })
 }
 
 /// What to type, and where.

@@ -7,7 +7,6 @@ use std::io;
 use std::os::unix::ffi::{OsStrExt as _, OsStringExt as _};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::thread;
 use std::time::Duration;
 
 use hastmon_core::wire::reply::{AboutReply, Entry, ResourceStatus};
@@ -176,7 +175,6 @@ impl Started {
     }
 
     /// Starts it as it was started, and waits until it is ready.
-    #[expect(clippy::disallowed_methods, reason = "hastmonctl has no loop that this could hold up")]
     fn start(&self) -> io::Result<()> {
         for _ in 0..MOST_TRIES {
             let mut command = Command::new(&self.program);
@@ -184,7 +182,7 @@ impl Started {
             let status = command.current_dir("/").stdin(Stdio::null()).status()?;
             match status.code() {
                 Some(0) => return Ok(()),
-                Some(code) if code == i32::from(sysexits::TEMPFAIL) => thread::sleep(PAUSE),
+                Some(code) if code == i32::from(sysexits::TEMPFAIL) => crate::ctl::sleep(PAUSE),
                 _ => return Err(io::Error::other(format!("{} has failed: {status}", self.command()))),
             }
         }

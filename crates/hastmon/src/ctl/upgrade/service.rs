@@ -92,14 +92,6 @@ impl Service {
         Some(runs == std::fs::canonicalize(&self.program).ok()?)
     }
 
-    /// The version that would be started.
-    ///
-    /// # Errors
-    /// The program cannot be run.
-    pub(super) fn version(&self) -> io::Result<String> {
-        version_of(&self.program)
-    }
-
     /// Starts it again, and waits until it is ready.
     ///
     /// # Errors

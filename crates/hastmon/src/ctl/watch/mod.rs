@@ -7,11 +7,11 @@ mod model;
 mod terminal;
 mod view;
 
+use std::io;
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
+use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
-use std::{io, thread};
 
 use hastmon_core::wire::request::ALL_RESOURCES;
 use jiff::tz::TimeZone;
@@ -25,6 +25,7 @@ use self::terminal::Terminal;
 use self::view::Look;
 use crate::ctl::client::status;
 use crate::history::reader::{Reader, Wanted};
+use crate::os::thread::spawn;
 use crate::os::{clock, sysexits};
 
 /// The screen is drawn so often when nothing happens, for times that run down are shown to the tenth.
@@ -84,11 +85,17 @@ async fn run(watch: Watch) -> io::Result<u8> {
         terminal.draw(|frame| view::draw(&model, now_drawn, &look, frame))?;
         let next = model.ask_at().map(|at| at.since(now().at));
         select! {
-            input = inputs.recv() => {
-                if take(&mut model, input, &mut inputs, &mut terminal, &watch, &sender)?.is_break() {
-                    return Ok(sysexits::OK);
+            mut next = inputs.recv() => while let Some(input) = next {
+                match model.on(now(), input) {
+                    Some(Do::Quit) => return Ok(sysexits::OK),
+                    Some(Do::Suspend) => terminal.suspend()?,
+                    Some(Do::Redraw) => terminal.redraw()?,
+                    Some(Do::Run(command)) => drop(tokio::spawn(carry_out(command, watch.control.clone(), sender.clone()))),
+                    None => {}
                 }
-            }
+                // All that has happened, before the screen is drawn again.
+                next = inputs.try_recv().ok();
+            },
             () = tokio::time::sleep(next.unwrap_or_default()), if next.is_some() => {
                 model.on_asked(now());
                 ask(&watch, sender.clone())?;
@@ -103,29 +110,6 @@ async fn run(watch: Watch) -> io::Result<u8> {
 fn now() -> Now {
     let at = clock::now();
     Now { at, unix_ms: clock::unix_time_ms(at) }
-}
-
-/// Takes what has happened, all of it before the screen is drawn again; breaks when it is over.
-fn take(
-    model: &mut Model,
-    first: Option<Input>,
-    inputs: &mut UnboundedReceiver<Input>,
-    terminal: &mut Terminal,
-    watch: &Watch,
-    sender: &UnboundedSender<Input>,
-) -> io::Result<ControlFlow<()>> {
-    let mut next = first;
-    while let Some(input) = next {
-        match model.on(now(), input) {
-            Some(Do::Quit) => return Ok(ControlFlow::Break(())),
-            Some(Do::Suspend) => terminal.suspend()?,
-            Some(Do::Redraw) => terminal.redraw()?,
-            Some(Do::Run(command)) => drop(tokio::spawn(carry_out(command, watch.control.clone(), sender.clone()))),
-            None => {}
-        }
-        next = inputs.try_recv().ok();
-    }
-    Ok(ControlFlow::Continue(()))
 }
 
 /// Hears the signals that end it, by their numbers.
@@ -150,12 +134,7 @@ fn read_keys(sender: UnboundedSender<Input>) -> io::Result<()> {
     spawn("keys", move || while terminal::next().is_ok_and(|input| sender.send(input).is_ok()) {})
 }
 
-fn spawn(name: &str, work: impl FnOnce() + Send + 'static) -> io::Result<()> {
-    thread::Builder::new().name(name.to_string()).spawn(work).map(drop)
-}
-
 /// Reads the history as it grows, in a thread: the disk may be slow.
-#[expect(clippy::disallowed_methods, reason = "this thread has no loop that it could hold up")]
 fn follow(directory: PathBuf, sender: UnboundedSender<Input>) -> io::Result<()> {
     spawn("history", move || {
         let mut told = None;
@@ -166,13 +145,12 @@ fn follow(directory: PathBuf, sender: UnboundedSender<Input>) -> io::Result<()> 
                 return;
             }
             told = Some(why);
-            thread::sleep(HISTORY_AGAIN);
+            crate::ctl::sleep(HISTORY_AGAIN);
         }
     })
 }
 
 /// Ends well when nobody wants it any more.
-#[expect(clippy::disallowed_methods, reason = "this thread has no loop that it could hold up")]
 fn follow_until_error(directory: &Path, sender: &UnboundedSender<Input>) -> io::Result<()> {
     let last = u64::try_from(model::EVENTS_KEPT).ok();
     let mut reader = Reader::new(directory, Wanted::default(), last)?;
@@ -192,7 +170,7 @@ fn follow_until_error(directory: &Path, sender: &UnboundedSender<Input>) -> io::
             return Ok(());
         }
         is_start = false;
-        thread::sleep(LOOK_EVERY);
+        crate::ctl::sleep(LOOK_EVERY);
     }
 }
 
@@ -206,11 +184,7 @@ async fn carry_out(command: Command, control: PathBuf, sender: UnboundedSender<I
     let _ = sender.send(Input::Ended(how));
 }
 
-async fn output_of(
-    command: &Command,
-    control: &Path,
-    sender: &UnboundedSender<Input>,
-) -> io::Result<std::process::ExitStatus> {
+async fn output_of(command: &Command, control: &Path, sender: &UnboundedSender<Input>) -> io::Result<ExitStatus> {
     let mut child = tokio::process::Command::new(std::env::current_exe()?);
     child.arg("--control").arg(control).args(command.words());
     let mut child = child.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;

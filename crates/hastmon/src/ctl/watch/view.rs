@@ -15,7 +15,8 @@ use ratatui::style::{Color, Style};
 
 use super::model::{Mode, Model, Now, nodes};
 use crate::ctl::view::{Summary, summarize};
-use crate::os::log::format_line;
+use crate::os::log::{clean, format_line};
+use crate::text::wrap;
 
 /// Columns that the name of a resource gets at least, and at most.
 const NAME: (u16, u16) = (6, 24);
@@ -83,11 +84,6 @@ impl Look {
 
 const BOLD: Style = Style::new().bold();
 const PLAIN: Style = Style::new();
-
-/// A text from outside as it may stand on a terminal: on one line, and without control characters.
-fn clean(text: &str) -> String {
-    format_line(None, format_args!("{text}"))
-}
 
 /// Lines from the top down, as far as there is room.
 struct Page<'a> {
@@ -176,22 +172,6 @@ fn prompt(model: &Model, width: usize) -> Vec<String> {
     wrap(&text, width).into_iter().take(PROMPT_LINES).collect()
 }
 
-fn wrap(text: &str, width: usize) -> Vec<String> {
-    let mut lines = vec![String::new()];
-    for word in text.split(' ') {
-        let Some(line) = lines.last_mut() else { return lines };
-        if line.is_empty() {
-            line.push_str(word);
-        } else if line.chars().count() + 1 + word.chars().count() <= width {
-            line.push(' ');
-            line.push_str(word);
-        } else {
-            lines.push(word.to_string());
-        }
-    }
-    lines
-}
-
 /// The summary, as `status` has it; or that the daemon is silent. At the end of the line: which node this is, and the time.
 fn head(page: &mut Page<'_>, model: &Model, now: Now, look: &Look) {
     let area = page.area;
@@ -247,19 +227,15 @@ fn parts(page: &mut Page<'_>, model: &Model, now: Now, look: &Look) {
 }
 
 fn table(page: &mut Page<'_>, model: &Model, now: Now, look: &Look) {
-    let mut kept: Vec<usize> = (0..COLUMNS.len()).collect();
-    let width = |kept: &[usize]| -> u16 {
-        COLUMNS.iter().enumerate().filter(|(i, _)| kept.contains(i)).map(|(_, (_, width, _))| width + 1).sum()
-    };
-    while MARK + NAME.0 + width(&kept) > page.area.width && !kept.is_empty() {
-        let last = COLUMNS.iter().enumerate().filter(|(i, _)| kept.contains(i)).max_by_key(|(_, (.., rank))| *rank);
-        let last = last.map(|(i, _)| i);
-        kept.retain(|i| Some(*i) != last);
-    }
-    let name = page.area.width.saturating_sub(MARK + width(&kept)).clamp(1, NAME.1);
+    // The columns up to a rank, and what they take.
+    let width =
+        |last: u8| COLUMNS.iter().filter(|(.., rank)| *rank <= last).map(|(_, width, _)| width + 1).sum::<u16>();
+    let ranks = COLUMNS.iter().map(|(.., rank)| *rank);
+    let last = ranks.filter(|rank| MARK + NAME.0 + width(*rank) <= page.area.width).max().unwrap_or(0);
+    let name = page.area.width.saturating_sub(MARK + width(last)).clamp(1, NAME.1);
     let row = |first: String, cells: [String; 7], style: Style| -> Vec<(u16, String, Style)> {
-        let cells = COLUMNS.iter().zip(cells).enumerate().filter(|(i, _)| kept.contains(i));
-        let cells = cells.map(|(_, ((_, width, _), text))| (*width, text, style));
+        let cells = COLUMNS.iter().zip(cells).filter(|((.., rank), _)| *rank <= last);
+        let cells = cells.map(|((_, width, _), text)| (*width, text, style));
         [(name, first, style)].into_iter().chain(cells).collect()
     };
     let count = model.entries().len();
@@ -284,10 +260,7 @@ fn table(page: &mut Page<'_>, model: &Model, now: Now, look: &Look) {
 fn cells(model: &Model, now: Now, entry: &Entry<ResourceStatus>) -> [String; 7] {
     let status = match &entry.outcome {
         Ok(status) => status,
-        Err(error) => {
-            let [a, b, c, d, e, f] = [(); 6].map(|()| String::new());
-            return [format!("error {error}"), a, b, c, d, e, f];
-        }
+        Err(error) => return std::array::from_fn(|at| if at == 0 { format!("error {error}") } else { String::new() }),
     };
     let dash = || "-".to_string();
     let state = status.worker.as_ref().map_or_else(dash, |worker| worker.state.to_string());

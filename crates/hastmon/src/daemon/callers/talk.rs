@@ -49,13 +49,6 @@ impl Stream {
         };
         sent.is_ok_and(|sent| sent == bytes.len())
     }
-
-    pub(super) fn into_network(self) -> Option<TcpStream> {
-        match self {
-            Self::Network(stream) => Some(stream),
-            Self::Control(_) => None,
-        }
-    }
 }
 
 pub(super) async fn hear(mut stream: Stream, slot: Slot, conn: ConnId) -> Heard {

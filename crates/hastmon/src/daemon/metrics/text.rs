@@ -58,11 +58,8 @@ impl Text {
         self.text.push_str(self.family);
         self.text.push_str(suffix);
         for (at, (name, value)) in labels.iter().enumerate() {
-            self.text.push(if at == 0 { '{' } else { ',' });
-            self.text.push_str(name);
-            self.text.push_str("=\"");
-            self.text.extend(value.chars().flat_map(escaped));
-            self.text.push('"');
+            let value = value.replace('\\', r"\\").replace('"', "\\\"").replace('\n', r"\n");
+            self.text.extend([if at == 0 { "{" } else { "," }, name, "=\"", &value, "\""]);
         }
         let end = if labels.is_empty() { "" } else { "}" };
         let _ = match value == f64::INFINITY {
@@ -75,16 +72,6 @@ impl Text {
     pub(super) fn finish(self) -> String {
         self.text
     }
-}
-
-fn escaped(character: char) -> impl Iterator<Item = char> {
-    let (first, second) = match character {
-        '\\' => ('\\', Some('\\')),
-        '"' => ('\\', Some('"')),
-        '\n' => ('\\', Some('n')),
-        other => (other, None),
-    };
-    std::iter::once(first).chain(second)
 }
 
 #[cfg(test)]

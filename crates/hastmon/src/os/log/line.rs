@@ -14,7 +14,16 @@ pub(crate) fn format(resource: Option<&str>, text: fmt::Arguments<'_>) -> String
         Some(name) => write!(line, "[{name}] {text}"),
         None => write!(line, "{text}"),
     };
-    line.finish()
+    if line.left_out_bytes == 0 {
+        line.text
+    } else {
+        format!("{}... ({} bytes left out)", line.text, line.left_out_bytes)
+    }
+}
+
+/// A text from outside as it may stand on a terminal.
+pub(crate) fn clean(text: &str) -> String {
+    format(None, format_args!("{text}"))
 }
 
 struct Line {
@@ -23,34 +32,11 @@ struct Line {
 }
 
 impl Line {
-    fn finish(mut self) -> String {
-        if self.left_out_bytes > 0 {
-            self.text.push_str(&format!("... ({} bytes left out)", self.left_out_bytes));
-        }
-        self.text
-    }
-
     /// Adds what stands for `character`, or nothing when it does not fit.
     fn push(&mut self, character: char) {
-        let mut escaped = [0; 4];
-        let shown: &str = match character {
-            '\n' => "\\n",
-            '\r' => "\\r",
-            '\t' => "\\t",
-            character if is_deceptive(character) => return self.push_code(character),
-            character => character.encode_utf8(&mut escaped),
-        };
+        let shown = if is_deceptive(character) { character.escape_default().to_string() } else { character.into() };
         if self.text.len() + shown.len() <= TEXT_BYTES_MAX {
-            self.text.push_str(shown);
-        } else {
-            self.left_out_bytes += character.len_utf8();
-        }
-    }
-
-    fn push_code(&mut self, character: char) {
-        let code = character.escape_unicode();
-        if self.text.len() + code.len() <= TEXT_BYTES_MAX {
-            self.text.extend(code);
+            self.text.push_str(&shown);
         } else {
             self.left_out_bytes += character.len_utf8();
         }
