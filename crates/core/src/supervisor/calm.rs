@@ -163,9 +163,17 @@ impl Supervisor {
         }
     }
 
-    /// One of many gets a turn for its news and chores, unless it has one; says whether it is one of many.
+    /// One of many gets a turn for its news and chores, unless it has one. False: they cannot wait, as it is one of few, or it is not known to be as it should.
     pub(super) fn put_off(&mut self, cx: &mut Context<'_>, at_least: Duration) -> bool {
-        let ward = self.latest.tenure.as_mut().filter(|_| cx.common.has_many()).map(|tenure| &mut tenure.base.ward);
+        let is_well = |tenure: &Tenure| {
+            self.latest.calm.is_some() || (tenure.role(), tenure.state()) == (Role::Primary, State::Run)
+        };
+        let ward = self
+            .latest
+            .tenure
+            .as_mut()
+            .filter(|tenure| cx.common.has_many() && is_well(tenure))
+            .map(|tenure| &mut tenure.base.ward);
         ward.map(|ward| ward.chores_at.get_or_insert_with(|| cx.common.pace.news.join(cx.now + at_least))).is_some()
     }
 

@@ -54,7 +54,7 @@ impl Supervisor {
         if self.watches_since().is_some() && !self.latest.watch.goes_on(cx.now) {
             self.latest.watch.is_heard = true;
             self.latest.watch.begin_anew(cx.now);
-            self.in_role(cx, Tenure::hear_primary);
+            self.in_turn(cx, Tenure::hear_primary);
         }
     }
 

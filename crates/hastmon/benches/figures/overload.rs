@@ -1,5 +1,5 @@
-//! Many resources whose scripts take more than the machine has, for a while. With /bin/true as script a standby finds its resource running, and calls
-//! `stop` and `status` without end.
+//! Many resources that want more than the machine has: in a restart of their daemon, or by their scripts. With /bin/true as script a standby finds its
+//! resource running, and calls `stop` and `status` without end.
 
 use std::fs;
 use std::path::Path;
@@ -14,17 +14,31 @@ use crate::support::time::{now_ns, pause, seconds, wait_some_within};
 /// Twenty leases.
 const LASTS: Duration = Duration::from_secs(60);
 
-pub(crate) const MEASUREMENTS: &[Measurement] = &[Measurement {
-    figures: &[
-        Figure { name: "{N} with /bin/true: primaries that gave up", unit: "", goal: Some(0.0) },
-        Figure { name: "{N} with /bin/true: standbys that are late", unit: "", goal: None },
-        Figure { name: "{N} with /bin/true: all is as before after", unit: "s", goal: None },
-    ],
-    measure: |options: &Options| overload(options.resources),
-    keepalived: None,
-}];
+pub(crate) const MEASUREMENTS: &[Measurement] = &[
+    Measurement {
+        figures: &[
+            Figure { name: "{N} with /bin/true: primaries that gave up", unit: "", goal: Some(0.0) },
+            Figure { name: "{N} with /bin/true: standbys that are late", unit: "", goal: None },
+            Figure { name: "{N} with /bin/true: all is as before after", unit: "s", goal: None },
+        ],
+        measure: |options: &Options| overload(options.resources),
+        keepalived: None,
+    },
+    Measurement {
+        figures: &[
+            Figure { name: "{N} restarted: one daemon, services stopped", unit: "", goal: Some(0.0) },
+            Figure { name: "{N} restarted: all daemons, services stopped", unit: "", goal: Some(0.0) },
+        ],
+        measure: |options: &Options| restarts(options.resources),
+        keepalived: None,
+    },
+];
 
-fn overload(count: usize) -> Vec<f64> {
+fn number(count: usize) -> f64 {
+    f64::from(u32::try_from(count).unwrap())
+}
+
+fn all_running(count: usize) -> Lab {
     let lab = cheap(hosts(plan().resources((0..count).map(|number| format!("r{number}")))));
     lab.start_all();
     lab.role("b", "secondary");
@@ -33,6 +47,26 @@ fn overload(count: usize) -> Vec<f64> {
     lab.role("w", "watchdog");
     wait_some_within(PATIENCE, "all are watched", || (lab.workers("w").len() == count).then_some(()));
     pause(SETTLES);
+    lab
+}
+
+/// Killed, and started again after 0.1 s.
+fn restarts(count: usize) -> Vec<f64> {
+    let lab = all_running(count);
+    let stopped = || lab.log_text("a").matches("to stopping").count();
+    let restart = |nodes: &[&str]| {
+        let before = stopped();
+        nodes.iter().for_each(|node| lab.kill(node));
+        pause(Duration::from_millis(100));
+        nodes.iter().for_each(|node| lab.start(node));
+        pause(LASTS / 3);
+        number(stopped() - before)
+    };
+    vec![restart(&["a"]), restart(&["b", "w", "a"])]
+}
+
+fn overload(count: usize) -> Vec<f64> {
+    let lab = all_running(count);
     // /bin/true stops nothing.
     lab.may_overlap();
     let usual = fs::read_link(lab.script("a")).unwrap();
@@ -46,7 +80,7 @@ fn overload(count: usize) -> Vec<f64> {
     };
     wait_some_within(PATIENCE, "all is as before", || (are("stopped") == count && are("run") == count).then_some(()));
     let gave_up = lab.log_text("a").matches("role changed from primary").count();
-    let number = |count| f64::from(u32::try_from(count).unwrap());
+
     vec![number(gave_up), number(late), seconds(now_ns() - start)]
 }
 

@@ -38,6 +38,8 @@ use crate::store::{Store, StoreError};
 
 /// The system takes a process away within this time, also on a busy machine. One that holds the pidfile for longer runs.
 const LONGEST_END: Duration = Duration::from_millis(500);
+/// And this for each resource: a worker wakes when its channel is closed, and takes the processor.
+const END_PER_RESOURCE: Duration = Duration::from_millis(2);
 const LOOK_EVERY: Duration = Duration::from_millis(5);
 
 /// Why the daemon does not start, or does not end well.
@@ -132,17 +134,19 @@ fn acquire_pidfile(path: &Path, patience: Duration) -> Result<Pidfile, PidfileEr
     }
 }
 
+fn longest_end(config: &Config) -> Duration {
+    LONGEST_END + END_PER_RESOURCE * u32::try_from(config.resources.len()).unwrap_or_default()
+}
+
 fn start(args: &DaemonArgs, readiness: Option<Readiness>) -> Result<(), StartError> {
-    // From the first moment: leases run out while this daemon begins, and a thousand workers that have lost the last one want the processor, too.
-    if let Err(error) = realtime::go_first() {
-        ::log::debug!("no precedence over other processes: {error}");
-    }
+    go_first();
     title::set_short_name();
     let again = forker::start_again(args.foreground)?;
     let source = Source::new(&args.common)?;
     let mut config = source.load()?;
     let limit = process::raise_descriptor_limit()?;
-    let pidfile = Rc::new(RefCell::new(acquire_pidfile(&args.pidfile, LONGEST_END)?));
+
+    let pidfile = Rc::new(RefCell::new(acquire_pidfile(&args.pidfile, longest_end(&config))?));
     let statedir_wanted = args.statedir.is_none().then(|| config.statedir.clone());
     let (store, found) = open_store(args, &mut config)?;
     let trail = Trail::follow(pidfile.borrow().path(), store.directory(), &config.control);
@@ -219,6 +223,13 @@ fn say_ready(readiness: Option<Readiness>) -> Result<Manager, StartError> {
     }
     manager.ready();
     Ok(manager)
+}
+
+/// From the first moment: leases run out while this daemon begins, and a thousand workers that have lost the last one want the processor, too.
+fn go_first() {
+    if let Err(error) = realtime::go_first() {
+        ::log::debug!("no precedence over other processes: {error}");
+    }
 }
 
 /// How this process and those that it starts behave.
