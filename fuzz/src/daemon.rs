@@ -541,7 +541,7 @@ impl World {
                     assert!(!self.is_loading && !self.is_stopping);
                     self.is_loading = true;
                 }
-                Action::Adopt | Action::Deadline(..) | Action::Statuses(..) | Action::Original(..) => {}
+                Action::Adopt | Action::Deadline(..) | Action::CountStatus(..) | Action::Original(..) => {}
                 Action::Event(_, event) => check_event(&event),
                 // It is not told more in fact.
                 Action::Leave => {}

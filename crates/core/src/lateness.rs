@@ -10,6 +10,11 @@ const SPAN: Duration = Duration::from_secs(10);
 /// What is less than this part of a heartbeat is no news.
 const NOTABLE_PARTS: u32 = 10;
 
+/// Whether that is worth a word.
+pub(crate) fn is_notable(late: Duration, heartbeat: Duration) -> bool {
+    late > heartbeat / NOTABLE_PARTS
+}
+
 /// The lateness of the last minute.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Lateness {
@@ -40,7 +45,7 @@ impl Lateness {
     pub(crate) fn worst(&self, now: Instant, heartbeat: Duration) -> Option<Duration> {
         let limit = SPAN * u32::try_from(SPANS).unwrap_or(u32::MAX);
         let recent = self.spans.iter().flatten().filter(|(began, _)| now.since(*began) < limit);
-        recent.map(|(_, worst)| *worst).max().filter(|worst| *worst > heartbeat / NOTABLE_PARTS)
+        recent.map(|(_, worst)| *worst).max().filter(|worst| is_notable(*worst, heartbeat))
     }
 }
 

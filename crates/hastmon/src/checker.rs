@@ -11,7 +11,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use hastmon_core::daemon::{Checked, Probe};
+use hastmon_core::daemon::Probe;
 use hastmon_core::hooks::{Exit, Hook};
 use hastmon_core::time::Instant;
 use rustix::process::{Pid, Signal, WaitOptions, kill_process_group, wait};
@@ -30,10 +30,10 @@ pub const TITLE: &str = "hastmon status";
 /// behind at every call would take all descriptors. What is beyond that has nobody who reads it, and its worker is woken.
 const MAX_OPEN: usize = 16;
 
-/// Calls in one packet: with paths and names as long as they may be they fill half of one.
-pub(crate) const MAX_TOGETHER: usize = 16;
-/// After a full packet more are on their way, and so many ends are told together: to wake the main daemon costs more than what it does with them.
-const MAX_GATHERED: usize = 4 * MAX_TOGETHER;
+/// Calls that are started before those are looked for that have ended.
+const AT_ONCE: usize = 16;
+/// After so many more are on their way, and so many ends are told together: to wake the main daemon costs more than what it does with them.
+const MAX_GATHERED: usize = 4 * AT_ONCE;
 
 /// After a call has begun or ended it looks so soon whether another one has ended: to be told of each by a signal costs more than what is then done.
 const LOOK_FIRST: Duration = Duration::from_millis(2);
@@ -49,11 +49,16 @@ pub(crate) enum ToChecker {
     Setup(Manner),
     /// The name of this node, from now on.
     Node(String),
-    /// Call `status`.
-    Call(u64, Arc<Probe>),
-    /// End such a call.
+    /// End a call.
     End(u64),
+    /// This number stands for that probe from now on, or for none.
+    Know(usize, Option<Arc<Probe>>),
+    /// Call `status`, by the probe of the second number.
+    Call(u64, usize),
 }
+
+/// How a call has ended: its number, its exit, how many microseconds it took, and the last lines that it has printed.
+pub(crate) type Ended = (u64, Exit, u64, Vec<String>);
 
 /// A call that runs.
 #[derive(Debug)]
@@ -66,9 +71,10 @@ struct Running {
 #[derive(Debug, Default)]
 struct Checker {
     node: String,
+    probes: HashMap<usize, Arc<Probe>>,
     running: HashMap<Pid, Running>,
     /// Several go in each packet.
-    ended: Vec<Checked>,
+    ended: Vec<Ended>,
     /// A copy of it goes with each output that is open after its call.
     open: Rc<()>,
 }
@@ -102,7 +108,7 @@ async fn serve(checker: &mut Checker) -> io::Result<()> {
         tokio::select! {
             heard = channel.receive::<Vec<ToChecker>>() => match heard? {
                 Some((orders, _)) => {
-                    more_follow = orders.len() == MAX_TOGETHER;
+                    more_follow = orders.len() >= AT_ONCE;
                     orders.into_iter().try_for_each(|order| checker.obey(order))?;
                     pause = LOOK_FIRST;
                 }
@@ -128,7 +134,7 @@ async fn serve(checker: &mut Checker) -> io::Result<()> {
 }
 
 /// Tells how calls have ended, in as many packets as it takes.
-async fn tell(channel: &Channel, ended: &[Checked]) -> io::Result<()> {
+async fn tell(channel: &Channel, ended: &[Ended]) -> io::Result<()> {
     match channel.send(&ended, &[]).await {
         Err(error) if error.kind() == io::ErrorKind::InvalidInput && ended.len() > 1 => {
             let (some, others) = ended.split_at(ended.len() / 2);
@@ -149,10 +155,20 @@ impl Checker {
         match order {
             ToChecker::Setup(manner) => manner.adopt()?,
             ToChecker::Node(node) => self.node = node,
-            ToChecker::Call(id, call) => {
-                if let Err(error) = self.call(id, &call) {
-                    let exit = Exit::NotStarted(why_not_started(&call.exec.to_string(), &error));
-                    self.ended.push(Checked { id, exit, took: Duration::ZERO, output: Vec::new() });
+            ToChecker::Know(number, Some(probe)) => _ = self.probes.insert(number, probe),
+            ToChecker::Know(number, None) => _ = self.probes.remove(&number),
+            ToChecker::Call(id, number) => {
+                let probe = self.probes.get(&number).cloned().ok_or(io::ErrorKind::InvalidData)?;
+                if let Err(error) = self.call(id, &probe) {
+                    self.ended.push((
+                        id,
+                        Exit::NotStarted(why_not_started(&probe.exec.to_string(), &error)),
+                        0,
+                        Vec::new(),
+                    ));
+                }
+                if self.running.len().is_multiple_of(AT_ONCE) {
+                    self.reap();
                 }
             }
             ToChecker::End(id) => {
@@ -202,12 +218,8 @@ impl Checker {
                     drop(open);
                 });
             }
-            self.ended.push(Checked {
-                id,
-                exit: exit_of(ExitStatus::from_raw(status.as_raw())),
-                took: clock::now().since(began),
-                output: tail,
-            });
+            let took_us = u64::try_from(clock::now().since(began).as_micros()).unwrap_or(u64::MAX);
+            self.ended.push((id, exit_of(ExitStatus::from_raw(status.as_raw())), took_us, tail));
         }
     }
 }

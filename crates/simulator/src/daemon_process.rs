@@ -306,7 +306,7 @@ impl DaemonProcess {
                 kernel.after(LOAD_TIME, self.pid, Happening::Loaded(config));
             }
             // Nobody has a name there, and nothing is measured.
-            Action::Adopt | Action::RecordNames(_) | Action::Statuses(..) => {}
+            Action::Adopt | Action::RecordNames(_) | Action::CountStatus(..) => {}
             Action::Event(_, event) => kernel.tell(self.host, "daemon", || event.to_string()),
             Action::Exit => return Life::Ends,
             Action::Leave => {

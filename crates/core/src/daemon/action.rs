@@ -106,8 +106,8 @@ pub enum Action {
     CloseLink(LinkId),
     /// Speak with a node of hastmon 0.3, for the resource of this guardian. Its connections end with it.
     Original(WorkerId, OriginalAction),
-    /// Calls of `status` for this resource have taken so long and said nothing new: they are counted, and no events.
-    Statuses(String, Vec<Duration>),
+    /// A call of `status` for this resource has taken so long and said nothing new: it is counted, and no event.
+    CountStatus(String, Duration),
     /// Call the script of a resource for its `status`, in the place of its guardian; tell of its end with [`Input::Checked`](super::Input::Checked).
     /// The number names the call, and grows.
     Check(u64, Arc<Probe>),

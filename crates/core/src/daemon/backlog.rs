@@ -2,7 +2,7 @@
 //! cannot keep up each is called less often by itself. Decides whether a call that is late waits for the machine, or may hang: to wake a thousand
 //! guardians because the machine is busy would cost their leases.
 
-use alloc::collections::BTreeMap;
+use hashbrown::HashMap;
 
 use super::ids::WorkerId;
 use crate::time::{Duration, Instant};
@@ -15,7 +15,7 @@ const STALL: Duration = Duration::from_secs(10);
 #[derive(Debug, Default)]
 pub(crate) struct Backlog {
     /// By their numbers, which grow.
-    calls: BTreeMap<u64, WorkerId>,
+    calls: HashMap<u64, WorkerId>,
     last: u64,
     /// The highest number that has ended: all below it have been started.
     reached: u64,

@@ -10,13 +10,14 @@ use super::action::Action;
 use super::ids::ConnId;
 use crate::config::{Key, Theirs};
 use crate::wire::bundle::{self, Bundle, Item};
+use hashbrown::HashMap;
 
 /// Sessions in links are numbered from here: no process accepts that many connections.
 const FIRST_IN_LINK: u64 = 1 << 63;
 
 #[derive(Debug, Default)]
 pub(super) struct Connections {
-    pub(super) sessions: BTreeMap<ConnId, Session>,
+    pub(super) sessions: HashMap<ConnId, Session>,
     pub(super) links: BTreeMap<ConnId, Link>,
     count: u64,
 }

@@ -11,6 +11,7 @@ use crate::daemon::ids::WorkerId;
 use crate::daemon::turns::{Stage, Turns};
 use crate::supervisor::Supervisor;
 use crate::time::{Duration, Instant};
+use hashbrown::HashMap;
 
 /// The resources, in the order of the configuration. Those that have left it are at the end.
 #[derive(Debug, Default)]
@@ -19,7 +20,7 @@ pub(crate) struct Resources {
     /// What was known of each when it was looked at last.
     known: Vec<Known>,
     names: BTreeMap<String, usize>,
-    workers: BTreeMap<WorkerId, usize>,
+    workers: HashMap<WorkerId, usize>,
     agenda: BTreeSet<(Instant, usize)>,
     shortest_heartbeat: Option<Duration>,
     turns: Turns,

@@ -16,7 +16,7 @@ use crate::daemon::links::Place;
 use crate::event::Event;
 use crate::failures::{said_by_parts, why_not_ready};
 use crate::hooks::{Exit, Hook, Outcome};
-use crate::lateness::Lateness;
+use crate::lateness::{Lateness, is_notable};
 use crate::lease::rules::{Rule, is_off};
 use crate::pair::is_fenced_pair;
 use crate::routine::{FIRST_CALL_BEATS, Routine};
@@ -237,7 +237,9 @@ impl Supervisor {
             return true;
         };
         let Some(check) = calm.check.take_if(|check| check.number == id) else { return false };
-        tenure.base.lateness.note(cx.now - took, Some(check.due));
+        if is_notable((cx.now - took).since(check.due), self.settings.heartbeat_interval) {
+            tenure.base.lateness.note(cx.now - took, Some(check.due));
+        }
         if calm.routine.status.map(Exit::Code).as_ref() != Some(&exit) {
             let (parts, outcome) = (said_by_parts(&calm.probe.exec, &output), Outcome::Ended(exit.clone()));
             self.event(cx, Event::HookEnded { hook: Hook::Status, outcome, took, output, parts });

@@ -2,7 +2,6 @@
 
 use alloc::boxed::Box;
 use alloc::string::ToString as _;
-use alloc::vec::Vec;
 
 use super::calm::RESTART_GRACE;
 use super::peers::silence_limit;
@@ -152,7 +151,7 @@ impl Supervisor {
                 cx.out.push(Action::Original(id, action));
             }
             tenure::Action::NoHandOver(why) => cx.common.refusals.push((id, why)),
-            tenure::Action::Count(took) => cx.out.push(Action::Statuses(self.settings.name.clone(), Vec::from([took]))),
+            tenure::Action::Count(took) => cx.out.push(Action::CountStatus(self.settings.name.clone(), took)),
             tenure::Action::Event(event) => self.event(cx, event),
         }
     }

@@ -1,25 +1,30 @@
 //! The calls of `status` for calm resources, as far as the main daemon is concerned: all that one turn of its loop asks for goes to the checker
 //! ([`checker`](crate::checker)) in one packet. That process is started when it is needed first, and again when it has died.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::BTreeSet;
 use std::io;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use hashbrown::HashMap;
 use hastmon_core::daemon::{Checked, Input, Probe};
 use hastmon_core::hooks::Exit;
 use hastmon_core::time::Instant;
 use tokio::sync::mpsc;
 
 use super::News;
-use crate::checker::{MAX_TOGETHER, TITLE, ToChecker};
+use crate::checker::{Ended, TITLE, ToChecker};
 use crate::ipc::{Manner, start_self};
 use crate::os::clock;
 use crate::os::realtime::Starter;
 
 /// Packets that may wait for a checker on a busy machine: a call and its end for each resource. Beyond that the workers wake, and call the script themselves.
 const MAX_UNSENT: usize = 2 * hastmon_core::config::MAX_RESOURCES;
+/// Orders in one packet,
+const MAX_TOGETHER: usize = 128;
+/// and probes among them: with paths and names as long as they may be they fill half of one.
+const MAX_PROBES: usize = 16;
 /// A checker that says nothing for so long, though it has something to do, hangs: in the start of a script on a file system that does not answer,
 /// say. It speaks every second otherwise ([`checker`](crate::checker)). It is killed then.
 const SILENCE: Duration = Duration::from_secs(10);
@@ -38,6 +43,10 @@ pub(super) struct Checks {
     asked: Vec<ToChecker>,
     /// The calls that are under way.
     running: HashMap<u64, Arc<Probe>>,
+    /// The probes that the checker knows, by their addresses: each is sent once, and not at each heartbeat.
+    known: HashMap<usize, Arc<Probe>>,
+    /// When they are so many, those are forgotten that nobody uses any more.
+    sweep_at: usize,
 }
 
 impl Checks {
@@ -51,6 +60,8 @@ impl Checks {
             started: None,
             asked: Vec::new(),
             running: HashMap::new(),
+            known: HashMap::new(),
+            sweep_at: 0,
         }
     }
 
@@ -63,8 +74,20 @@ impl Checks {
 
     /// The script is to be called.
     pub(super) fn call(&mut self, id: u64, probe: Arc<Probe>) {
-        self.running.insert(id, Arc::clone(&probe));
-        self.asked.push(ToChecker::Call(id, probe));
+        if self.checker.as_ref().is_none_or(mpsc::Sender::is_closed) {
+            self.start();
+        }
+        let number = Arc::as_ptr(&probe).addr();
+        if self.known.insert(number, Arc::clone(&probe)).is_none() {
+            self.asked.push(ToChecker::Know(number, Some(Arc::clone(&probe))));
+        }
+        if self.known.len() >= self.sweep_at {
+            let unused = self.known.extract_if(|_, probe| Arc::strong_count(probe) == 1);
+            self.asked.extend(unused.map(|(number, _)| ToChecker::Know(number, None)));
+            self.sweep_at = 2 * self.known.len();
+        }
+        self.running.insert(id, probe);
+        self.asked.push(ToChecker::Call(id, number));
     }
 
     /// Such a call is to be ended.
@@ -80,15 +103,16 @@ impl Checks {
     /// Passes on what was asked for; what cannot be done comes back.
     pub(super) fn send(&mut self) {
         while !self.asked.is_empty() {
-            let rest = self.asked.split_off(self.asked.len().min(MAX_TOGETHER));
-            let packet = std::mem::replace(&mut self.asked, rest);
-            let is_open = self.checker.as_ref().is_some_and(|checker| !checker.is_closed());
-            if !is_open {
-                self.start();
-            }
+            let mut probes = 0;
+            let fitting = self.asked.iter().take(MAX_TOGETHER).take_while(|order| {
+                probes += usize::from(matches!(order, ToChecker::Know(..)));
+                probes <= MAX_PROBES
+            });
+            let packet: Vec<_> = self.asked.drain(..fitting.count()).collect();
             let sent = self.checker.as_ref().map(|checker| checker.try_send(packet));
             if let Some(Err(mpsc::error::TrySendError::Full(packet) | mpsc::error::TrySendError::Closed(packet))) = sent
             {
+                self.known.clear();
                 let (failed, news) = (calls_in(&packet).collect(), self.news.clone());
                 tokio::task::spawn_local(async move {
                     tell(&news, not_called(failed, "the process that calls it does not listen")).await;
@@ -104,6 +128,7 @@ impl Checks {
         // The first into an empty line: there is room.
         let _ = orders.try_send(vec![ToChecker::Setup(self.manner), ToChecker::Node(self.node.clone())]);
         self.checker = Some(orders);
+        self.known.clear();
         let (news, starter) = (self.news.clone(), Rc::clone(&self.starter));
         tokio::task::spawn_local(async move {
             tokio::time::sleep(pause).await;
@@ -145,11 +170,11 @@ impl Life {
                     sent?;
                     packet = None;
                 }
-                heard = channel.receive::<Vec<Checked>>() => {
-                    let Some((checked, _)) = heard? else { return Ok(()) };
+                heard = channel.receive::<Vec<Ended>>() => {
+                    let Some((ended, _)) = heard? else { return Ok(()) };
                     silent_since = clock::now();
-                    checked.iter().for_each(|checked| _ = self.running.remove(&checked.id));
-                    tell(news, checked).await;
+                    ended.iter().for_each(|(id, ..)| _ = self.running.remove(id));
+                    tell(news, ended.into_iter().map(checked).collect()).await;
                 }
                 () = tokio::time::sleep((silent_since + SILENCE).since(clock::now())), if is_busy => {
                     checker.start_kill()?;
@@ -176,8 +201,12 @@ impl Life {
 fn calls_in(packet: &[ToChecker]) -> impl Iterator<Item = u64> {
     packet.iter().filter_map(|order| match order {
         ToChecker::Call(id, _) => Some(*id),
-        ToChecker::Setup(_) | ToChecker::Node(_) | ToChecker::End(_) => None,
+        ToChecker::Setup(_) | ToChecker::Node(_) | ToChecker::End(_) | ToChecker::Know(..) => None,
     })
+}
+
+fn checked((id, exit, took_us, output): Ended) -> Checked {
+    Checked { id, exit, took: Duration::from_micros(took_us), output }
 }
 
 fn not_called(ids: BTreeSet<u64>, why: &str) -> Vec<Checked> {

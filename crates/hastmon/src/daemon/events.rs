@@ -117,9 +117,9 @@ impl Events {
         Record::new(clock::unix_time_ms(at), self.seq, &daemon.config().node, resource, epoch, event)
     }
 
-    /// Calls of `status` that said what the one before said.
-    pub(super) fn note_statuses(&mut self, resource: &str, statuses: &[Duration]) {
-        self.metrics.note_statuses(resource, statuses);
+    /// A call of `status` that said what the one before said.
+    pub(super) fn note_status(&mut self, resource: &str, took: Duration) {
+        self.metrics.note_status(resource, took);
     }
 
     /// All that is measured, as a collector reads it.

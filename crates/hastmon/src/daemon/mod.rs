@@ -300,7 +300,7 @@ impl Shell {
                         for Checked { id, exit, took, .. } in checked {
                             // One that was ended, or never began, says nothing of how long the script takes.
                             let probe = self.checks.ended(*id).filter(|_| matches!(exit, Exit::Code(_)));
-                            probe.into_iter().for_each(|probe| self.events.note_statuses(&probe.resource, &[*took]));
+                            probe.into_iter().for_each(|probe| self.events.note_status(&probe.resource, *took));
                         }
                     }
                     // The next one has heard nothing yet.
@@ -420,7 +420,7 @@ impl Shell {
                     self.links.say(id, message).into_iter().for_each(|lost| self.tell_self(lost))
                 }
                 Action::CloseLink(id) => self.links.close(id),
-                Action::Statuses(resource, took) => self.events.note_statuses(&resource, &took),
+                Action::CountStatus(resource, took) => self.events.note_status(&resource, took),
                 Action::Check(id, probe) => self.checks.call(id, probe),
                 Action::EndCheck(id) => self.checks.end(id),
                 Action::Serve { worker, link, from, asks, answers, resuid } => {

@@ -4,11 +4,12 @@ mod life;
 mod line;
 mod search;
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 use std::os::fd::OwnedFd;
 use std::path::PathBuf;
 use std::rc::Rc;
 
+use hashbrown::HashMap;
 use hastmon_core::config::{Config, Resource};
 use hastmon_core::daemon::{PeerProtocol, WorkerId};
 use hastmon_core::event::Event;

@@ -288,7 +288,7 @@ impl Fuzz {
                 | Action::Adopt
                 | Action::FindRecord(_)
                 | Action::RecordNames(_) => {}
-                Action::Leave | Action::Statuses(..) => {}
+                Action::Leave | Action::CountStatus(..) => {}
                 Action::Exit => {
                     assert_eq!(at + 1, actions.len(), "the end comes last");
                     assert!(self.workers.is_empty() && self.stopping);

@@ -4,9 +4,10 @@
 pub(in crate::daemon) mod http;
 mod text;
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
+use hashbrown::HashMap;
 use hastmon_core::daemon::Daemon;
 use hastmon_core::event::Event;
 use hastmon_core::hooks::Hook;
@@ -105,17 +106,13 @@ impl Metrics {
         }
     }
 
-    /// Calls of `status` that said what the one before said.
-    pub(super) fn note_statuses(&mut self, resource: &str, statuses: &[Duration]) {
-        let add = |of: &mut OfResource| statuses.iter().for_each(|took| of.status.add(*took));
-        match self.resources.get_mut(resource) {
-            Some(of) => add(of),
-            None => add(self.of(resource)),
-        }
+    /// A call of `status` that said what the one before said.
+    pub(super) fn note_status(&mut self, resource: &str, took: Duration) {
+        self.of(resource).status.add(took);
     }
 
     fn of(&mut self, resource: &str) -> &mut OfResource {
-        self.resources.entry(resource.to_string()).or_default()
+        self.resources.entry_ref(resource).or_default()
     }
 
     /// What is no longer in the configuration is not measured any more.
@@ -347,7 +344,7 @@ mod tests {
         metrics.note(Some("web"), &ended(Hook::Start, 1, 70));
         metrics.note(Some("web"), &ended(Hook::Start, 0, 600_000));
         metrics.note(Some("web"), &ended(Hook::Status, 1, 5));
-        metrics.note_statuses("web", &[Duration::from_millis(6), Duration::from_millis(4)]);
+        [6, 4].into_iter().for_each(|ms| metrics.note_status("web", Duration::from_millis(ms)));
         let text = shown(&metrics);
         for line in [
             "hastmon_hook_duration_seconds_bucket{resource=\"web\",hook=\"start\",le=\"0.05\"} 0",
