@@ -4,9 +4,10 @@
 //! original sends whatever its memory holds there. Everything else is exact: a list with one bad pair is no list.
 
 use alloc::collections::BTreeMap;
-use alloc::format;
+use alloc::vec;
 use alloc::vec::Vec;
-use core::ffi::CStr;
+
+use compact_str::ToCompactString;
 
 use super::CONTROL_LIMIT;
 
@@ -106,7 +107,7 @@ impl List {
         let mut found = BTreeMap::new();
         for (name, value) in &self.pairs {
             if let Some(digits) = name.strip_prefix(field)
-                && let Some(number) = digits.parse::<usize>().ok().filter(|number| format!("{number}") == digits)
+                && let Some(number) = digits.parse::<usize>().ok().filter(|number| number.to_compact_string() == digits)
             {
                 found.entry(number).or_insert(value);
             }
@@ -122,7 +123,7 @@ impl List {
     /// as long as the numbers go on. In one pass, however many there are.
     pub fn parts(&self, field: &str) -> impl Iterator<Item = Fields<'_>> {
         let from = move |pairs: &[(Name, Value)], number: usize| {
-            let name = format!("{field}{number}");
+            let name = nth(field, number);
             pairs.iter().position(|(known, _)| *known == name)
         };
         let mut rest = from(&self.pairs, 0).and_then(|at| self.pairs.get(at..));
@@ -164,7 +165,7 @@ impl List {
     /// array) is left out: the receiver then misses it, and reads nothing wrong.
     #[must_use]
     pub fn with(mut self, name: &str, value: Value) -> Self {
-        if sizes(name, &value).is_some() {
+        if has_form(name, &value) {
             if self.pairs.is_empty() {
                 self.pairs.reserve(USUAL_PAIRS);
             }
@@ -175,16 +176,18 @@ impl List {
 
     /// The bytes of this list, without a frame.
     pub fn encode(&self) -> Vec<u8> {
-        let mut out = Vec::new();
+        let size = |(name, value): &(Name, Value)| PAIR_HEADER_SIZE + padded(name.len() + 1) + padded(value.size());
+        let mut out = vec![0; self.pairs.iter().map(size).sum()];
+        let mut rest = out.as_mut_slice();
         for (name, value) in &self.pairs {
-            encode_pair(&mut out, name, value);
+            encode_pair(&mut rest, name, value);
         }
         out
     }
 
     /// Reads a list that takes up all of `bytes`, but for zeros at the end.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
-        let mut list = Self::new();
+        let mut list = Self { pairs: Vec::with_capacity(USUAL_PAIRS) };
         let mut input = bytes;
         while let Some(&kind) = input.first() {
             let error = |fault| DecodeError { pair: list.pairs.len(), fault };
@@ -224,24 +227,33 @@ impl<'a> Fields<'a> {
     }
 }
 
-/// The bytes of a name and of a value, without padding; `None` when the pair has no form on the wire.
-fn sizes(name: &str, value: &Value) -> Option<(u8, u32)> {
-    let name_size = u8::try_from(name.len() + 1).ok().filter(|_| !name.contains('\0'))?;
-    let value_size = u32::try_from(value.size()?).ok().filter(|&size| size != 0)?;
-    Some((name_size, value_size))
+/// The name `field0`, `field1` and so forth.
+pub(super) fn nth(field: &str, number: usize) -> Name {
+    Name::new(field) + &number.to_compact_string()
 }
 
-/// Appends the bytes of one pair; nothing when it has no form on the wire.
-fn encode_pair(out: &mut Vec<u8>, name: &str, value: &Value) {
-    let Some((name_size, value_size)) = sizes(name, value) else { return };
-    out.extend([value.type_number(), name_size]);
-    out.extend(value_size.to_le_bytes());
-    let name_end = out.len() + usize::from(name_size).next_multiple_of(ALIGNMENT);
-    out.extend(name.as_bytes());
-    out.resize(name_end, 0);
-    value.write(out);
-    let value_end = name_end + (out.len() - name_end).next_multiple_of(ALIGNMENT);
-    out.resize(value_end, 0);
+/// Whether the wire can carry a pair.
+fn has_form(name: &str, value: &Value) -> bool {
+    let has_nul = |text: &str| text.as_bytes().contains(&0);
+    let fits = u8::try_from(name.len() + 1).is_ok() && u32::try_from(value.size()).is_ok_and(|size| size != 0);
+    fits && !has_nul(name) && !matches!(value, Value::Str(text) if has_nul(text))
+}
+
+const fn padded(size: usize) -> usize {
+    size.next_multiple_of(ALIGNMENT)
+}
+
+/// Writes a pair that the wire can carry over the zeros at the front of `out`, and takes those off.
+fn encode_pair(out: &mut &mut [u8], name: &str, value: &Value) {
+    let mut take = |size| out.split_off_mut(..size).unwrap_or_default();
+    let ([name_size, ..], [a, b, c, d, ..]) = ((name.len() + 1).to_le_bytes(), value.size().to_le_bytes());
+    put(take(PAIR_HEADER_SIZE), &[value.type_number(), name_size, a, b, c, d]);
+    put(take(padded(name.len() + 1)), name.as_bytes());
+    value.write(take(padded(value.size())));
+}
+
+fn put(place: &mut [u8], bytes: &[u8]) {
+    place.get_mut(..bytes.len()).into_iter().for_each(|place| place.copy_from_slice(bytes));
 }
 
 /// Takes one pair off the front of `input`. No size that the sender states is believed before the bytes are there.
@@ -269,8 +281,9 @@ fn take_padded<'a>(input: &mut &'a [u8], size: usize) -> Result<&'a [u8], Fault>
 }
 
 /// A text with its terminating NUL, and with no other.
-fn text<'a, T: From<&'a str>>(bytes: &'a [u8]) -> Option<T> {
-    Some(CStr::from_bytes_with_nul(bytes).ok()?.to_str().ok()?.into())
+fn text(bytes: &[u8]) -> Option<Name> {
+    let text = bytes.strip_suffix(&[0]).filter(|text| !text.contains(&0))?;
+    str::from_utf8(text).ok().map(Name::new)
 }
 
 fn number<T, const N: usize>(kind: u8, bytes: &[u8], from: fn([u8; N]) -> T) -> Result<T, Fault> {
@@ -309,31 +322,31 @@ macro_rules! number_types {
                 }
             }
 
-            /// Its bytes on the wire; `None` when it has no form there.
-            fn size(&self) -> Option<usize> {
+            /// Its bytes on the wire, without padding.
+            fn size(&self) -> usize {
                 match self {
                     $(
-                        Self::$one(_) => Some(size_of::<$int>()),
-                        Self::$many(numbers) => Some(size_of_val(numbers.as_slice())),
+                        Self::$one(_) => size_of::<$int>(),
+                        Self::$many(numbers) => size_of_val(numbers.as_slice()),
                     )*
-                    Self::Str(text) => (!text.contains('\0')).then_some(text.len() + 1),
+                    Self::Str(text) => text.len() + 1,
                 }
             }
 
-            fn write(&self, out: &mut Vec<u8>) {
+            fn write(&self, out: &mut [u8]) {
                 // Whole messages travel as bytes.
                 if let Self::U8s(bytes) = self {
-                    return out.extend_from_slice(bytes);
+                    return put(out, bytes);
                 }
                 match self {
                     $(
-                        Self::$one(number) => out.extend(number.to_le_bytes()),
-                        Self::$many(numbers) => out.extend(numbers.iter().flat_map(|number| number.to_le_bytes())),
+                        Self::$one(number) => put(out, &number.to_le_bytes()),
+                        Self::$many(numbers) => {
+                            let places = out.as_chunks_mut().0.iter_mut();
+                            places.zip(numbers).for_each(|(place, number)| *place = number.to_le_bytes());
+                        }
                     )*
-                    Self::Str(text) => {
-                        out.extend(text.as_bytes());
-                        out.push(0);
-                    }
+                    Self::Str(text) => put(out, text.as_bytes()),
                 }
             }
 
@@ -412,7 +425,6 @@ number_types! {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use alloc::vec;
     use proptest::collection::vec as many;
     use proptest::prelude::*;
 

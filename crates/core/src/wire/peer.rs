@@ -5,12 +5,11 @@
 //! Decides what a message says; never whether it is due.
 
 use alloc::borrow::ToOwned;
-use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::Lacks;
-use super::nv::List;
+use super::nv::{List, nth};
 use crate::config::{MAX_NAME_LEN, MAX_SHARED, Shared};
 use crate::fence::missed::Missed;
 use crate::fitness::Unfit;
@@ -242,7 +241,7 @@ impl Said {
                     .with_some(pause.as_ref(), with_pause);
                 let pairs = shared.iter().flat_map(Shared::iter).enumerate();
                 let list = pairs.fold(list, |list, (at, (name, value))| {
-                    list.with_str(&format!("setting{at}"), name).with_str(&format!("value{at}"), value)
+                    list.with_str(&nth("setting", at), name).with_str(&nth("value", at), value)
                 });
                 list.with_some(ask.as_ref(), with_ask)
             }
@@ -307,7 +306,7 @@ impl Said {
 fn shared(list: &List) -> Option<Shared> {
     // Only the first beat of a connection has any.
     list.str("setting0")?;
-    let text = |field: &str, at: usize| list.str(&format!("{field}{at}")).map(ToOwned::to_owned);
+    let text = |field: &str, at: usize| list.str(&nth(field, at)).map(ToOwned::to_owned);
     let pairs = (0..MAX_SHARED).map_while(|at| text("setting", at).zip(text("value", at)));
     Some(Shared::told(pairs)).filter(|shared| shared.iter().next().is_some())
 }
@@ -400,9 +399,9 @@ impl Heard {
 fn with_missed(list: List, missed: &[Missed]) -> List {
     let list = list.with_u64("misses", u64::try_from(missed.len()).unwrap_or(u64::MAX));
     missed.iter().enumerate().fold(list, |list, (at, Missed { node, epoch, is_fenced })| {
-        list.with_str(&format!("missed{at}"), node)
-            .with_u64(&format!("missed_epoch{at}"), *epoch)
-            .with_flag(&format!("missed_fenced{at}"), *is_fenced)
+        list.with_str(&nth("missed", at), node)
+            .with_u64(&nth("missed_epoch", at), *epoch)
+            .with_flag(&nth("missed_fenced", at), *is_fenced)
     })
 }
 
@@ -410,9 +409,9 @@ fn missed(list: &List) -> Option<Vec<Missed>> {
     let count = usize::try_from(list.u64("misses")?).unwrap_or(MAX_VOTERS).min(MAX_VOTERS);
     let of = |at| {
         Some(Missed {
-            node: list.str(&format!("missed{at}"))?.to_owned(),
-            epoch: list.u64(&format!("missed_epoch{at}"))?,
-            is_fenced: list.flag(&format!("missed_fenced{at}")),
+            node: list.str(&nth("missed", at))?.to_owned(),
+            epoch: list.u64(&nth("missed_epoch", at))?,
+            is_fenced: list.flag(&nth("missed_fenced", at)),
         })
     };
     Some((0..count).map_while(of).collect())

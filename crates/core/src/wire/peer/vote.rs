@@ -1,7 +1,6 @@
 //! The question for a vote, and the verdict, as fields of a message.
 
 use alloc::borrow::ToOwned;
-use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
@@ -9,7 +8,7 @@ use super::fields::{micros, span_of, text, u64_of};
 use crate::lease::{Ask, Kind, Refusal, Verdict, Voters};
 use crate::time::Duration;
 use crate::wire::Lacks;
-use crate::wire::nv::List;
+use crate::wire::nv::{List, nth};
 
 /// Nodes that may vote for a resource: more make no message.
 pub(super) const MAX_VOTERS: usize = crate::config::MAX_NODES;
@@ -106,11 +105,11 @@ pub(super) fn verdict(list: &List, kind: u8) -> Result<Verdict, Lacks> {
 }
 
 pub(super) fn with_voters(list: List, voters: &Voters) -> List {
-    voters.iter().enumerate().fold(list, |list, (at, node)| list.with_str(&format!("voter{at}"), node))
+    voters.iter().enumerate().fold(list, |list, (at, node)| list.with_str(&nth("voter", at), node))
 }
 
 pub(super) fn voters(list: &List) -> Voters {
     let nodes: Vec<String> =
-        (0..MAX_VOTERS).map_while(|at| list.str(&format!("voter{at}"))).map(ToOwned::to_owned).collect();
+        (0..MAX_VOTERS).map_while(|at| list.str(&nth("voter", at))).map(ToOwned::to_owned).collect();
     Voters::new(nodes)
 }
