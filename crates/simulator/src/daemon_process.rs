@@ -13,6 +13,7 @@ use hastmon_core::hooks::{Call, Exit, Hook};
 use hastmon_core::lease::record::NotFound;
 use hastmon_core::roles::Roles;
 use hastmon_core::succession::Found;
+use hastmon_core::time::Instant;
 use hastmon_core::wire::frame::Version;
 use hastmon_core::wire::nv::List;
 use hastmon_core::wire::request::{Request, Via};
@@ -40,6 +41,8 @@ pub(crate) struct DaemonProcess {
     pub(crate) host: HostId,
     pub(crate) core: Daemon,
     pub(crate) waker: Waker,
+    /// That of the core, since its last turn.
+    deadline: Option<Instant>,
     callers: BTreeMap<ConnId, Conn>,
     pub(crate) workers: BTreeMap<WorkerId, Pid>,
     links: Links,
@@ -76,6 +79,7 @@ impl DaemonProcess {
         Self {
             pid,
             host,
+            deadline: core.next_deadline(),
             core,
             waker: Waker::default(),
             callers: BTreeMap::new(),
@@ -101,7 +105,7 @@ impl DaemonProcess {
             let actions = self.decide(kernel, input);
             life = self.carry_out_all(kernel, actions, may_crash);
         }
-        self.waker.set(kernel, self.host, self.pid, self.core.next_deadline());
+        self.waker.set(kernel, self.host, self.pid, self.deadline);
         life
     }
 
@@ -109,6 +113,7 @@ impl DaemonProcess {
         let now = kernel.clock(self.host);
         let actions = self.core.handle(now, input);
         let deadline = self.core.next_deadline();
+        self.deadline = deadline;
         assert!(
             deadline.is_none_or(|deadline| deadline > now),
             "the daemon's deadline has passed: {deadline:?} at {now:?}, {:?}",

@@ -358,7 +358,7 @@ pub(crate) fn run(plan: &Plan) -> ExitCode {
     if plan.trace {
         let (world, outcome) = one(plan.seed, plan.weather, Detail::Story);
         println!("{}", world.kernel.trace.show());
-        return tell_broken(plan.seed, &outcome.broken);
+        return tell_broken(plan.seed, plan.weather, &outcome.broken);
     }
     if let Some(name) = &plan.mutation {
         return mutate(plan, name);
@@ -372,19 +372,24 @@ pub(crate) fn run(plan: &Plan) -> ExitCode {
         Some((seed, broken, _)) => {
             let (world, _) = one(*seed, plan.weather, Detail::Story);
             println!("{}", world.kernel.trace.show());
-            tell_broken(*seed, broken)
+            tell_broken(*seed, plan.weather, broken)
         }
     }
 }
 
-fn tell_broken(seed: u64, broken: &[String]) -> ExitCode {
+fn tell_broken(seed: u64, weather: Weather, broken: &[String]) -> ExitCode {
     for what in broken {
         println!("BROKEN {what}");
     }
     if broken.is_empty() {
         return ExitCode::SUCCESS;
     }
-    println!("to see it again: cargo run --release -p hastmon-simulator -- --seed {seed} --trace");
+    let weather = match weather {
+        Weather::Fair => " --fair",
+        Weather::Rule => "",
+        Weather::Beyond => " --beyond",
+    };
+    println!("to see it again: cargo run --profile simulation -p hastmon-simulator -- --seed {seed}{weather} --trace");
     ExitCode::FAILURE
 }
 

@@ -72,6 +72,10 @@ impl Kernel {
     /// A daemon has read a message of another one. What is only repeated for a calm resource shows no more than that it lives: see `World::judge_fence`.
     pub(crate) fn note_read(&mut self, end: EndId, message: &List) {
         let Some((by, of)) = self.end(end).map(|end| (end.host, end.peer_host)) else { return };
+        // Without a script no call is ever judged.
+        if self.trace.is_off() && self.hosts.iter().all(|host| host.config.resources[0].fence.is_none()) {
+            return;
+        }
         self.fences.heard.entry((by, of)).or_default().alive = self.now;
         for (_, item) in Bundle::decode(message).expect("all nodes know bundles").items {
             let Item::Say(message) = item else { continue };

@@ -236,8 +236,9 @@ impl Clock {
 
     /// What it shows at a moment.
     pub(crate) fn read(self, now: Time) -> Instant {
-        let elapsed = i128::try_from(now.as_nanos()).unwrap();
-        let shown = elapsed + elapsed * i128::from(self.drift_ppm) / MILLION;
+        // In two parts, which fit into 64 bits: to divide 128 takes many times as long.
+        let (elapsed, million) = (i64::try_from(now.as_nanos()).unwrap(), MILLION as i64);
+        let shown = elapsed + elapsed / million * self.drift_ppm + elapsed % million * self.drift_ppm / million;
         Instant::from_nanos(u64::try_from(self.origin.as_nanos()).unwrap() + u64::try_from(shown).unwrap()) - self.stood
     }
 

@@ -1,5 +1,5 @@
 //! A network that behaves like TCP: in order, held while a way is cut, silent when a host is gone, a reset when only a process is.
-//! Messages travel as lists: that bytes give back the list that they were made of is tested with the codec, and asserted here in debug builds.
+//! Messages travel as lists: that bytes give back the list that they were made of is tested with the codec, and asserted here.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -112,7 +112,7 @@ impl Kernel {
     }
 
     fn send_as(&mut self, version: Version, end: EndId, message: List) {
-        debug_assert!(survives_the_wire(version, &message), "{message:?}");
+        assert!(survives_the_wire(version, &message), "{message:?}");
         if let Some(End { peer, peer_host, .. }) = self.ends.get(&end) {
             let (peer, peer_host) = (*peer, *peer_host);
             self.transmit(end, peer, peer_host, Packet::Data(version, message));
