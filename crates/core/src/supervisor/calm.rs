@@ -194,10 +194,9 @@ impl Supervisor {
         calm.routine.due = next_beat(due, now, heartbeat);
 
         if calm.beat.is_multiple_of(calm.routine.beats) {
-            calm.places.iter().for_each(|place| cx.common.links.repeat(now, *place, id));
+            calm.say_again(cx, id);
         }
-        calm.votes.rotate_right(1);
-        (calm.votes[0], calm.beat) = ((now, 1), calm.beat.wrapping_add(1));
+        calm.beat = calm.beat.wrapping_add(1);
         let beat = self.latest.calm_beat.unwrap_or_default().wrapping_add(1);
         (self.latest.calm_beat, calm.changed) = (Some(beat), 0);
         if calm.routine.status.is_some() && calm.check.is_none() && beat.is_multiple_of(calm.routine.status_beats) {
@@ -213,6 +212,12 @@ impl Supervisor {
         calm.until.into_iter().for_each(|until| tenure.carried_on(now, until));
         cx.out.extend(tenure.base.ward.ask(now).map(|brief| Action::Brief(id, brief)));
         true
+    }
+
+    /// Renews the lease of a calm resource between two heartbeats; `None`: that takes more.
+    pub(super) fn renew_now(&mut self, cx: &mut Context<'_>) -> Option<()> {
+        let (id, calm) = (self.worker()?, self.latest.calm.as_mut()?);
+        self.peers.vote_again(cx.now, &self.settings, &calm.routine.lease.as_ref()?.ask).then(|| calm.say_again(cx, id))
     }
 
     /// Another node has voted for what was repeated at `began`.
@@ -282,6 +287,15 @@ impl Supervisor {
 }
 
 impl Calm {
+    /// Begins a round, for which this node has given its own vote. The answers to two rounds of one moment could not be told apart.
+    fn say_again(&mut self, cx: &mut Context<'_>, id: WorkerId) {
+        if self.votes[0].0 != cx.now {
+            self.places.iter().for_each(|place| cx.common.links.repeat(cx.now, *place, id));
+            self.votes.rotate_right(1);
+            self.votes[0] = (cx.now, 1);
+        }
+    }
+
     /// News wait for their turn as long as a majority renews the lease.
     fn has_majority(&self) -> bool {
         self.routine.lease.as_ref().is_none_or(|held| self.places.len() + 1 >= held.majority + self.changed + self.lost)

@@ -17,7 +17,7 @@ use crate::types::Role;
 impl Supervisor {
     /// The daemon is about to make way for the next one.
     pub(crate) fn bridge(&mut self, cx: &mut Context<'_>) {
-        if self.holds_lease(cx.now) {
+        if self.holds_lease(cx.now) && (self.settings.lease < RESTART_TIME || self.renew_now(cx).is_none()) {
             self.put_off(cx, RESTART_GRACE);
             self.in_role(cx, Tenure::bridge);
         }

@@ -8,6 +8,8 @@ use crate::event::Event;
 use crate::hooks::Hook;
 use crate::testing::net::{A, B, C, Net, file};
 use crate::testing::{ms, s};
+use crate::wire::bundle::Bundle;
+use crate::wire::request::Request;
 
 const MANY: usize = 100;
 
@@ -100,4 +102,19 @@ fn news_of_all_voters_at_once_cost_no_vote_and_are_fetched_in_turn() {
     assert!(steepest(&mut net, know) <= 11);
     assert_eq!(know(&net), MANY);
     net.assert_undisturbed();
+}
+
+#[test]
+fn a_daemon_that_leaves_renews_all_leases_with_one_short_message_to_each_node() {
+    let (mut net, _) = many();
+    net.wait(ms(7));
+    net.forget();
+    let asked = net.now;
+    net.control(A, &Request::Leave);
+    net.until(ms(1), |net| !net.is_up(A));
+    let bundle =
+        |action: &Action| if let Action::SayOnLink(_, said) = action { Bundle::decode(said).ok() } else { None };
+    let said = net.nodes[A].log.iter().filter_map(bundle).map(|bundle| (bundle.again.len(), bundle.items.len()));
+    assert_eq!(said.collect::<Vec<_>>(), [(MANY, 0); 2]);
+    assert!((0..MANY).all(|number| net.permit_ends(&alloc::format!("r{number}")) == asked + s(3)));
 }
