@@ -22,7 +22,7 @@ const SILENT_HEARTBEATS: u32 = 2;
 const MIN_SILENCE: Duration = Duration::from_secs(2);
 /// A guardian may wait so long for its process before its silence is told: a node that begins a thousand on two busy processors takes about as long.
 pub(super) const LONGEST_START: Duration = Duration::from_secs(60);
-/// The report that a guardian stops at the end of its lease may take this part of a heartbeat to be heard.
+/// The word that a guardian stops at the end of its lease may take this part of a heartbeat to be heard.
 const END_GRACE_PARTS: u32 = 16;
 /// That of one of many may take this part of the time that its end has.
 const MANY_GRACE_PARTS: u32 = 4;

@@ -1,7 +1,7 @@
 //! A switchover that an operator has asked for, as the node sees it where that was: the one that gives the resource up, or the one that gets
 //! it. Each step with its time.
-//! It is the end of a primary's tenure with a successor (`Order::HandOver`), whom the release names. One to the node that asks begins there: its tenure
-//! says `Said::Fetch` to the primary's daemon, which gives its own tenure that order.
+//! It is the end of a primary's tenure with a successor (tenure/handover.rs), whom the release names. One to the node that asks begins there: its tenure
+//! says `Said::Fetch` to the primary's daemon, which hands it over.
 //!
 //! Decides when to answer the operator, and what.
 
