@@ -27,7 +27,8 @@ runs() { grep -qsx "$(cat "$pidfile" 2>/dev/null)" "$procs" && answers; }
 begin() {
     [ "$background" = yes ] && { run; return; }
     run &
-    echo $! >"$pidfile" && sleep 0.1 # one that ends at once has not started
+    echo $! >"$pidfile" && sleep 0.1 || return
+    grep -qx $! "$procs" || { echo "it has ended at once; if it goes to the background, set background=yes"; return 1; }
 }
 
 case $1 in

@@ -36,7 +36,8 @@ const LOOKS: [&str; 4] = ["hastmonctl status", "hastmonctl explain", "hastmonctl
 const WRITE: &str = "HASTMON_WRITE_PAGES";
 
 /// What the pages take for granted: a program to run, and a service manager for hastmon.
-const WEBD: &str = "#!/bin/sh\nwhile :; do sleep 1; done &\necho $! >\"$2\"\n";
+const WEBD: &str =
+    "#!/bin/sh\nwhile :; do sleep 1; done &\nif [ $1 = --foreground ]; then wait; else echo $! >\"$2\"; fi\n";
 const SYSTEMCTL: &str = "#!/bin/sh\ncase \"$*\" in\n\
     'start hastmon' | 'enable --now hastmon') hastmon ;;\n\
     'stop hastmon') pid=$(cat /var/run/hastmon.pid) && kill $pid && while kill -0 $pid 2>/dev/null; do sleep 0.1; done ;;\n\
