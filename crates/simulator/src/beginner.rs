@@ -7,7 +7,7 @@ use hastmon_core::guardian::{Charge, Input, Parting};
 use hastmon_core::orphan::{Treatment, treatment};
 
 use crate::agenda::Time;
-use crate::kernel::ids::{HostId, Pid};
+use crate::kernel::ids::{HostId, Pid, ResourceId};
 use crate::kernel::{Happening, Kernel};
 
 /// How often it looks whether its time has come.
@@ -54,18 +54,18 @@ impl Beginner {
     }
 
     fn look(&mut self, kernel: &mut Kernel) -> Next {
-        let now = kernel.now;
-        if !kernel.lock(self.host, self.pid) {
+        let (now, site) = (kernel.now, (self.host, ResourceId::of(&self.charge.resource.name)));
+        if !kernel.lock(site, self.pid) {
             kernel.after(LOOKS_EVERY, self.pid, Happening::Wake(0));
             return self.listen(kernel);
         }
-        let host = kernel.host_mut(self.host);
-        if std::mem::take(&mut host.is_note_read)
-            && let Some(parting) = self.charge.why_not_begin(host.noted.clone())
+        let share = kernel.share_mut(site);
+        if std::mem::take(&mut share.is_note_read)
+            && let Some(parting) = self.charge.why_not_begin(share.noted.clone())
         {
             return Next::Ends(parting);
         }
-        let orphans = kernel.scripts_of_others(self.host, self.pid);
+        let orphans = kernel.scripts_of_others(site, self.pid);
         let since = *self.ends_since.get_or_insert(now);
         let in_haste = self.charge.in_haste;
         let mut waits = false;

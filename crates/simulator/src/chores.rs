@@ -307,7 +307,7 @@ impl Admin {
         } else {
             world.apply(Fault::PowerLoss(host));
             if chore == Chore::NewHost {
-                world.kernel.host_mut(host).disk.record = None;
+                world.kernel.host_mut(host).disk.files[0].record = None;
             }
             world.run_for(lasts);
             world.apply(Fault::Boot(host));

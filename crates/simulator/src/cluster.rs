@@ -8,7 +8,7 @@ use hastmon_core::types::Role;
 
 use crate::kernel::Kernel;
 use crate::kernel::host::{Clock, Host, RESOURCE};
-use crate::kernel::ids::HostId;
+use crate::kernel::ids::{HostId, RESOURCES};
 use crate::kernel::scripts::Mood;
 use crate::rng::Rng;
 use crate::trace::{Detail, Trace};
@@ -42,6 +42,8 @@ pub(crate) struct Cluster {
     pub(crate) fence: Option<&'static str>,
     /// The file has `node` lines, and its defaults: what is said above of times, roles and priorities does not count.
     pub(crate) lines: bool,
+    /// How many there are, all alike. More than one only with the lease, and without `fence` and `lines`.
+    pub(crate) resources: usize,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -80,6 +82,7 @@ impl Cluster {
             drift_ppm: 0,
             fence: None,
             lines: false,
+            resources: 1,
         }
     }
 
@@ -154,7 +157,9 @@ impl Cluster {
             }
             text += " }\n";
         }
-        text + "}\n"
+        text += "}\n";
+        let (common, first) = text.split_at(text.find("resource ").unwrap());
+        RESOURCES[..self.resources].iter().fold(common.to_string(), |text, name| text + &first.replace(RESOURCE, name))
     }
 
     fn config(&self, text: &str, name: &str) -> Config {

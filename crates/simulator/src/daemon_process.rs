@@ -23,7 +23,7 @@ use self::links::Links;
 use self::originals::Originals;
 use crate::agenda::Time;
 use crate::kernel::host::RESOURCE;
-use crate::kernel::ids::{HostId, Pid};
+use crate::kernel::ids::{HostId, Pid, ResourceId};
 use crate::kernel::network::EndId;
 use crate::kernel::{Happening, Kernel};
 use crate::process::{Life, Waker};
@@ -163,18 +163,19 @@ impl DaemonProcess {
             Happening::Hangup => Some(Input::Hangup),
             Happening::Loaded(config) => Some(Input::Reload(config)),
             Happening::FindRecord(resource) => {
-                let found = kernel.record_found(self.host);
+                let of = ResourceId::of(&resource);
+                let found = kernel.record_found((self.host, of));
                 // Who has lost its record does not know which epochs it has seen.
-                kernel.exclusion.epochs_excused |= matches!(found, Err(NotFound::Damaged(_)));
-                kernel.tell(self.host, "daemon", || format!("finds on disk: {found:?}"));
+                kernel.exclusion_of(of).epochs_excused |= matches!(found, Err(NotFound::Damaged(_)));
+                kernel.tell(self.host, "daemon", || format!("{}finds on disk: {found:?}", of.prefix()));
                 Some(Input::RecordFound { resource, found })
             }
-            Happening::Recorded(id, result) => {
-                let resource = RESOURCE.to_string();
+            Happening::Recorded((of, id), result) => {
+                let resource = of.name().to_string();
                 Some(Input::Recorded { resource, id, result })
             }
-            Happening::PauseRecorded(id, result) => {
-                let resource = RESOURCE.to_string();
+            Happening::PauseRecorded((of, id), result) => {
+                let resource = of.name().to_string();
                 Some(Input::PauseRecorded { resource, id, result })
             }
             Happening::ToWorker | Happening::Beat(_) => unreachable!("not for a daemon"),
@@ -268,14 +269,15 @@ impl DaemonProcess {
                 }
             }
             Action::FindRecord(resource) => kernel.find_record(self.host, self.pid, resource),
-            Action::Record { id, record, .. } => {
-                kernel.tell(self.host, "daemon", || format!("writes {id}: {record:?}"));
+            Action::Record { id, resource, record } => {
+                let of = ResourceId::of(&resource);
+                kernel.tell(self.host, "daemon", || format!("{}writes {id}: {record:?}", of.prefix()));
                 kernel.note_own_vote(self.host, &record);
-                kernel.write_record(self.host, self.pid, id, record);
+                kernel.write_record(self.host, self.pid, (of, id), record);
             }
             Action::RecordPause { id, record } => {
                 kernel.tell(self.host, "daemon", || format!("writes {id}: {record:?}"));
-                kernel.write_pause(self.host, self.pid, id, record);
+                kernel.write_pause(self.host, self.pid, (ResourceId::of(&record.resource), id), record);
             }
             Action::Fence { node, .. } => {
                 kernel.soon(self.pid, Happening::FenceBegins(node.clone()));
@@ -285,18 +287,18 @@ impl DaemonProcess {
             }
             Action::EndFence { node, .. } => kernel.end_fence(self.host, &node),
             Action::StartWorker { id, charge } => self.start_worker(kernel, id, charge),
-            Action::AdoptWorker(id, _) => self.adopt_worker(kernel, id),
+            Action::AdoptWorker(id, resource) => self.adopt_worker(kernel, id, ResourceId::of(&resource)),
             Action::Brief(id, brief) => self.brief(kernel, id, brief),
             Action::Deadline(id, until) => self.set_deadline(kernel, id, until),
             Action::OpenLink(id, call) => self.links.open(kernel, (self.host, self.pid), id, *call),
             Action::SayOnLink(id, message) => self.links.say(kernel, id, message),
             Action::CloseLink(id) => self.links.close(kernel, id),
             Action::Original(id, action) => self.originals_of(id).carry_out(kernel, action),
-            Action::Check(id, _) => {
+            Action::Check(id, probe) => {
                 kernel.checks += 1;
                 self.checks.insert(id, kernel.now);
                 let call = Call { id, hook: Hook::Status, reason: "heartbeat".into() };
-                kernel.run_script(self.host, self.pid, &call);
+                kernel.run_script((self.host, ResourceId::of(&probe.resource)), self.pid, &call);
             }
             Action::EndCheck(id) => kernel.kill_script(self.pid, id),
             Action::HearOut(id) => kernel.hear_out(self.pid, id, self.workers.get(&id)),
@@ -312,7 +314,9 @@ impl DaemonProcess {
             }
             // Nobody has a name there, and nothing is measured.
             Action::Adopt | Action::RecordNames(_) | Action::CountStatus(..) => {}
-            Action::Event(_, event) => kernel.tell(self.host, "daemon", || event.to_string()),
+            Action::Event(resource, event) => kernel.tell(self.host, "daemon", || {
+                format!("{}{event}", resource.as_deref().map_or(ResourceId::FIRST, ResourceId::of).prefix())
+            }),
             Action::Exit => return Life::Ends,
             Action::Leave => {
                 kernel.host_mut(self.host).roles = Roles::of(self.core.resources());

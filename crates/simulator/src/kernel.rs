@@ -26,8 +26,8 @@ use crate::kernel::channels::Channel;
 use crate::kernel::exclusion::Exclusion;
 use crate::kernel::faults::Fault;
 use crate::kernel::fences::{FenceId, Fences};
-use crate::kernel::host::{Host, LATENESS};
-use crate::kernel::ids::{HostId, Pid};
+use crate::kernel::host::{Host, LATENESS, Share};
+use crate::kernel::ids::{HostId, Pid, ResourceId, Site};
 use crate::kernel::network::{End, EndId, Packet};
 use crate::kernel::scripts::{Script, ScriptId, Step};
 use crate::rng::Rng;
@@ -49,7 +49,7 @@ pub(crate) enum What {
     Disk {
         host: HostId,
         pid: Pid,
-        id: u64,
+        id: (ResourceId, u64),
     },
     Spawn {
         pid: Pid,
@@ -90,9 +90,9 @@ pub(crate) enum Happening {
     /// What is on the disk shall be looked at.
     FindRecord(String),
     /// A record is on the disk, or why not.
-    Recorded(u64, Result<(), String>),
+    Recorded((ResourceId, u64), Result<(), String>),
     /// The record of a pause is on the disk, or why not.
-    PauseRecorded(u64, Result<(), String>),
+    PauseRecorded((ResourceId, u64), Result<(), String>),
     /// The configuration has been read again.
     Loaded(Box<Config>),
 }
@@ -122,7 +122,10 @@ pub(crate) struct Kernel {
     pub(super) slow: BTreeMap<(HostId, HostId), Duration>,
     pub(super) scripts: BTreeMap<ScriptId, Script>,
     pub(crate) fences: Fences,
+    /// Of the first resource,
     pub(crate) exclusion: Exclusion,
+    /// and of the others.
+    neighbours: Vec<Exclusion>,
     /// Nodes speak protocol 1 and take the lease; otherwise protocol 0.
     pub(crate) lease: bool,
     /// By worker.
@@ -144,6 +147,7 @@ impl Kernel {
             now: Time::ZERO,
             rng,
             trace,
+            neighbours: hosts[0].shares.iter().skip(1).map(|_| Exclusion::default()).collect(),
             hosts,
             agenda: Agenda::new(),
             ends: BTreeMap::new(),
@@ -174,6 +178,32 @@ impl Kernel {
 
     pub(crate) fn host_mut(&mut self, host: HostId) -> &mut Host {
         &mut self.hosts[host.0]
+    }
+
+    pub(crate) fn resources(&self) -> impl Iterator<Item = ResourceId> + use<> {
+        (0..=self.neighbours.len()).map(ResourceId)
+    }
+
+    pub(crate) fn share(&self, (host, resource): Site) -> &Share {
+        &self.host(host).shares[resource.0]
+    }
+
+    pub(crate) fn share_mut(&mut self, (host, resource): Site) -> &mut Share {
+        &mut self.host_mut(host).shares[resource.0]
+    }
+
+    pub(crate) fn exclusions(&self) -> impl Iterator<Item = &Exclusion> {
+        std::iter::once(&self.exclusion).chain(&self.neighbours)
+    }
+
+    pub(crate) fn exclusion_of(&mut self, resource: ResourceId) -> &mut Exclusion {
+        resource.0.checked_sub(1).map_or(&mut self.exclusion, |at| &mut self.neighbours[at])
+    }
+
+    /// What was promised of any resource and not kept, in words.
+    pub(crate) fn broken(&self) -> Vec<String> {
+        let all = self.resources().zip(self.exclusions());
+        all.flat_map(|(resource, of)| of.broken().into_iter().map(move |what| resource.prefix() + &what)).collect()
     }
 
     pub(crate) fn clock(&self, host: HostId) -> Instant {
@@ -216,7 +246,7 @@ impl Kernel {
     }
 
     /// Takes the lock on the resource of a host, if nobody else has it.
-    pub(crate) fn lock(&mut self, host: HostId, pid: Pid) -> bool {
-        *self.host_mut(host).lock.get_or_insert(pid) == pid
+    pub(crate) fn lock(&mut self, site: Site, pid: Pid) -> bool {
+        *self.share_mut(site).lock.get_or_insert(pid) == pid
     }
 }

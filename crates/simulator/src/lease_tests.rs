@@ -6,7 +6,7 @@ use hastmon_core::types::Role;
 
 use crate::cluster::Cluster;
 use crate::kernel::faults::{Fault, Weather, Whom};
-use crate::kernel::ids::{HostId, Pid};
+use crate::kernel::ids::{HostId, Pid, ResourceId};
 use crate::kernel::scripts::Mood;
 use crate::proof::{self, Plan, takeover};
 use crate::trace::Detail;
@@ -229,7 +229,7 @@ fn a_frozen_worker_is_replaced_in_time_though_it_has_spoken_since_its_last_renew
         let mood = Mood { status_takes: (takes, takes), ..Mood::good() };
         let mut world = Cluster { mood, ..Cluster::three().with_lease() }.build(seed, Detail::Story);
         world.run_for(BEAT * 15);
-        let calls = |world: &World| !world.kernel.scripts_of_others(A, Pid(0)).is_empty();
+        let calls = |world: &World| !world.kernel.scripts_of_others((A, ResourceId::FIRST), Pid(0)).is_empty();
         world.until(BEAT * 40, "status is called", calls);
         world.until(BEAT * 2, "it has ended", |world| !calls(world));
         world.run_for(BEAT / 100);
@@ -237,6 +237,24 @@ fn a_frozen_worker_is_replaced_in_time_though_it_has_spoken_since_its_last_renew
         world.run_for(BEAT * 10);
         assert_eq!(world.kernel.exclusion.changes.len(), 1, "it ran all the time, seed {seed}");
     }
+}
+
+#[test]
+fn resources_that_share_links_are_adopted_and_taken_over_each_by_itself() {
+    let mut world = Cluster { resources: 3, ..Cluster::three().with_lease() }.build(0, Detail::Story);
+    let places = |world: &World| world.kernel.exclusions().flat_map(|of| of.running().to_vec()).collect::<Vec<_>>();
+    world.run_for(BEAT * 15);
+    world.apply(Fault::Switchover(A, Some(B)));
+    world.run_for(BEAT * 15);
+    assert_eq!((places(&world), world.open_ends()), (vec![B, A, A], 12));
+    world.apply(Fault::Leave(A, BEAT / 10));
+    world.run_for(BEAT * 15);
+    assert!(world.has_run_for(BEAT * 20) && world.kernel.adoptions == 2);
+    world.isolate(A);
+    world.run_for(BEAT * 10);
+    assert_eq!((places(&world), world.kernel.broken()), (vec![B; 3], vec![]));
+    world.kernel.set_runs((A, ResourceId(2)), true, "by hand");
+    assert!(world.kernel.broken()[0].starts_with("db: "), "the last one is watched like the first");
 }
 
 #[test]

@@ -42,6 +42,8 @@ const UNWATCHED_STORMS: u64 = 30;
 const STORMS_OF_FILES: u64 = 30;
 /// In so many daemons are replaced all the time.
 const STORMS_OF_RESTARTS: u64 = 20;
+/// In so many of those without a fence script two or three resources share daemons and links.
+const SHARED_STORMS: u64 = 10;
 /// In so many there is a fence script, ...
 const FENCED_STORMS: u64 = 30;
 /// ... in so many of these nothing starts before it has done its work, ...
@@ -84,10 +86,14 @@ pub(crate) struct Outcome {
 impl Outcome {
     /// What has happened, without a judgement.
     fn of(world: &World) -> Self {
-        let exclusion = &world.kernel.exclusion;
         Self {
-            overlaps: exclusion.overlaps.len(),
-            longest_overlap: exclusion.longest_overlap(world.now()),
+            overlaps: world.kernel.exclusions().map(|of| of.overlaps.len()).sum(),
+            longest_overlap: world
+                .kernel
+                .exclusions()
+                .map(|of| of.longest_overlap(world.now()))
+                .max()
+                .unwrap_or_default(),
             simulated: world.now(),
             faults: world.faults.clone(),
             checks: world.kernel.checks,
@@ -178,6 +184,8 @@ fn random_storm(seed: u64, weather: Weather) -> Storm {
     cluster.drift_ppm = 4_970;
     cluster.spare = spare.clone();
     cluster.fence = fences.as_mut().map(|rng| if rng.percent(REQUIRED_FENCES) { REQUIRED } else { FENCE });
+    let shared = apart(seed ^ 0x5aa2_ed00, SHARED_STORMS).filter(|_| fences.is_none());
+    cluster.resources = shared.map_or(1, |mut rng| rng.pick(&[2, 2, 3]));
     // Where times are changed, `stop` must fit into the shorter ones as well.
     let retimes = rng.percent(50);
     let slack = Slack::new(&mut rng, if retimes { last_budget * 3 / 4 } else { last_budget });
@@ -243,12 +251,12 @@ pub(crate) fn one(seed: u64, weather: Weather, detail: Detail) -> (World, Outcom
         world.start_over(&roles, &off, beat);
         lives = live(&mut world);
     }
-    let exclusion = &world.kernel.exclusion;
-    let mut broken = exclusion.broken();
+    let mut broken = world.kernel.broken();
     if !lives {
         broken.push(format!("since {:.6}: no node runs the resource for good", since.as_secs_f64()));
     }
-    let recovered_in = exclusion.since().saturating_sub(since).as_secs_f64() / beat.as_secs_f64();
+    let last_start = world.kernel.exclusions().map(|of| of.since()).max().unwrap_or_default();
+    let recovered_in = last_start.saturating_sub(since).as_secs_f64() / beat.as_secs_f64();
     let outcome =
         Outcome { broken, is_stuck: !lives, starts_over, recovered_in: Some(recovered_in), ..Outcome::of(&world) };
     (world, outcome)

@@ -562,8 +562,11 @@ impl Storm {
     /// Whether the last change of voters has come into force at a majority of them.
     pub(crate) fn is_agreed(&self, world: &World) -> bool {
         let names = self.names();
-        let agree = self.voters.iter().filter(|host| world.voters_in_force(**host).as_ref() == Some(&names)).count();
-        agree > self.voters.len() / 2
+        world.kernel.resources().all(|resource| {
+            let agree =
+                self.voters.iter().filter(|host| world.voters_of(**host, resource).as_ref() == Some(&names)).count();
+            agree > self.voters.len() / 2
+        })
     }
 
     /// Two voters join, one after the other; one old node hears of neither in time, and one of the first alone. These two, a majority of what

@@ -7,7 +7,7 @@ use hastmon_core::types::Role;
 
 use crate::cluster::{Cluster, Node};
 use crate::kernel::faults::{Fault, Whom};
-use crate::kernel::ids::HostId;
+use crate::kernel::ids::{HostId, ResourceId};
 use crate::kernel::scripts::Mood;
 use crate::trace::Detail;
 use crate::world::World;
@@ -109,7 +109,7 @@ fn a_worker_that_is_adopted_during_a_slow_start_is_not_taken_for_silent() {
         cluster.start_timeout = BEAT * 20;
         cluster.mood = Mood { start_takes: (BEAT * 10, BEAT * 10), ..Mood::good() };
         let mut world = cluster.build(seed, Detail::Story);
-        world.until(BEAT * 9, "a starts it", |world| world.kernel.is_starting(A));
+        world.until(BEAT * 9, "a starts it", |world| world.kernel.is_starting((A, ResourceId::FIRST)));
         world.apply(Fault::KillDaemon(A));
         world.run_for(BEAT / 10);
         world.apply(Fault::StartDaemon(A));

@@ -6,7 +6,7 @@ use hastmon_core::started::Started;
 use hastmon_core::types::{Role, State};
 use hastmon_core::wire::session::Heartbeat;
 
-use crate::kernel::ids::{HostId, Pid};
+use crate::kernel::ids::{HostId, Pid, ResourceId};
 use crate::kernel::{FromWorker, Happening, Kernel};
 use crate::process::{Life, Waker};
 
@@ -14,6 +14,7 @@ use crate::process::{Life, Waker};
 pub(crate) struct WorkerProcess {
     pub(crate) pid: Pid,
     pub(crate) host: HostId,
+    pub(crate) resource: ResourceId,
     role: Role,
     pub(crate) core: Box<Guardian>,
     waker: Waker,
@@ -24,11 +25,12 @@ pub(crate) struct WorkerProcess {
 
 impl WorkerProcess {
     pub(crate) fn start(kernel: &mut Kernel, host: HostId, pid: Pid, charge: Charge) -> (Self, Life) {
-        let (role, was_killed) = (charge.role, std::mem::take(&mut kernel.host_mut(host).is_lock_left));
+        let resource = ResourceId::of(&charge.resource.name);
+        let (role, was_killed) = (charge.role, std::mem::take(&mut kernel.share_mut((host, resource)).is_lock_left));
         let is_forced = says_forced(&charge.first).unwrap_or(false);
         let (core, actions) = Guardian::new(kernel.clock(host), charge, kernel.channel(pid).deadline, was_killed);
-        let who = format!("{role} {}", kernel.channel(pid).id.0);
-        let mut process = Self { pid, host, role, core, waker: Waker::default(), who, is_forced };
+        let who = format!("{}{role} {}", resource.prefix(), kernel.channel(pid).id.0);
+        let mut process = Self { pid, host, resource, role, core, waker: Waker::default(), who, is_forced };
         let life = process.finish(kernel, actions);
         (process, life)
     }
@@ -94,7 +96,7 @@ impl WorkerProcess {
     }
 
     fn note_what_runs(&self, kernel: &mut Kernel) {
-        let (noted, resource) = (&mut kernel.host_mut(self.host).noted, self.core.resource());
+        let (noted, resource) = (&mut kernel.share_mut((self.host, self.resource)).noted, self.core.resource());
         let is_current = |noted: &Started| noted.exec == resource.exec && noted.limits == Some(Limits::of(resource));
         match self.core.leaves_something() {
             Some(true) if !noted.as_ref().is_some_and(is_current) => *noted = Some(Started::by(resource)),
@@ -112,7 +114,7 @@ impl WorkerProcess {
         } else {
             kernel.tell(self.host, &self.who, tell);
         }
-        kernel.run_script(self.host, self.pid, call);
+        kernel.run_script((self.host, self.resource), self.pid, call);
     }
 
     /// `start` begins inside the lease alone, and under an epoch that is not lower than that of any start before.
@@ -123,9 +125,9 @@ impl WorkerProcess {
         let (now, clock, permit) = (kernel.now, kernel.clock(self.host), self.core.permit());
         let (epoch, is_forced) = (permit.and_then(|permit| permit.epoch), self.is_forced);
         if !is_forced && (epoch.is_none() || permit.is_none_or(|permit| clock >= permit.until)) {
-            kernel.exclusion.violate(now, "a start outside of the lease");
+            kernel.exclusion_of(self.resource).violate(now, "a start outside of the lease");
         }
-        kernel.exclusion.start(now, epoch.unwrap_or_default(), is_forced);
+        kernel.exclusion_of(self.resource).start(now, epoch.unwrap_or_default(), is_forced);
     }
 }
 

@@ -17,7 +17,7 @@ use crate::daemon_process::DaemonProcess;
 use crate::kernel::faults::Fault;
 use crate::kernel::fences::{self, FenceId};
 use crate::kernel::host::RESOURCE;
-use crate::kernel::ids::{HostId, Pid};
+use crate::kernel::ids::{HostId, Pid, ResourceId};
 use crate::kernel::{FromWorker, Happening, Kernel, What};
 use crate::process::Life;
 use crate::worker_process::WorkerProcess;
@@ -226,13 +226,15 @@ impl World {
         self.frozen.remove(&pid);
         match self.processes.remove(&pid) {
             Some(Process::Daemon(daemon)) => return self.end_daemon(&daemon),
-            Some(worker) if self.kernel.host(worker.host()).lock == Some(pid) => {
+            Some(worker) => {
                 self.kernel.whisper(worker.host(), "worker", || format!("ends: {exit:?}"));
                 let is_alone = matches!(worker, Process::Worker(_)) && !self.kernel.is_attended(worker.host(), pid);
-                let host = self.kernel.host_mut(worker.host());
-                (host.lock, host.is_lock_left) = (None, is_alone && !matches!(exit, WorkerExit::Farewell(_)));
+                let shares = &mut self.kernel.host_mut(worker.host()).shares;
+                if let Some(share) = shares.iter_mut().find(|share| share.lock == Some(pid)) {
+                    (share.lock, share.is_lock_left) = (None, is_alone && !matches!(exit, WorkerExit::Farewell(_)));
+                }
             }
-            Some(_) | None => {}
+            None => {}
         }
         self.kernel.tell_daemon(pid, FromWorker::Gone(exit));
         self.kernel.channels.remove(&pid);
@@ -278,7 +280,12 @@ impl World {
 
     /// The nodes that vote as far as the daemon of a host is concerned.
     pub(crate) fn voters_in_force(&self, host: HostId) -> Option<Vec<String>> {
-        let voters = self.daemon(host)?.core.resources().first()?.voters_in_force()?;
+        self.voters_of(host, ResourceId::FIRST)
+    }
+
+    /// The same for any resource.
+    pub(crate) fn voters_of(&self, host: HostId, resource: ResourceId) -> Option<Vec<String>> {
+        let voters = self.daemon(host)?.core.resource(resource.name())?.voters_in_force()?;
         let mut names: Vec<String> = voters.iter().map(str::to_string).collect();
         names.sort();
         Some(names)
@@ -314,16 +321,21 @@ impl World {
         self.kernel.open_ends()
     }
 
+    #[cfg(test)]
     pub(crate) fn role(&self, host: HostId) -> Option<Role> {
-        Some(self.daemon(host)?.core.resources().first()?.role())
+        self.role_of(host, ResourceId::FIRST)
+    }
+
+    fn role_of(&self, host: HostId, resource: ResourceId) -> Option<Role> {
+        Some(self.daemon(host)?.core.resource(resource.name())?.role())
     }
 
     pub(crate) fn runs_on(&self, host: HostId) -> bool {
         self.kernel.exclusion.running().contains(&host)
     }
 
-    /// The resource has run on one host, and no other, for so long.
+    /// Each resource has run on one host, and no other, for so long.
     pub(crate) fn has_run_for(&self, span: Duration) -> bool {
-        self.kernel.exclusion.running().len() == 1 && self.now() - self.kernel.exclusion.since() >= span
+        self.kernel.exclusions().all(|of| of.running().len() == 1 && self.now() - of.since() >= span)
     }
 }

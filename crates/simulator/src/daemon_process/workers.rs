@@ -6,6 +6,7 @@ use hastmon_core::supervisor::WorkerExit;
 use hastmon_core::time::Instant;
 
 use super::DaemonProcess;
+use crate::kernel::ids::ResourceId;
 use crate::kernel::{FromWorker, Happening, Kernel};
 
 impl DaemonProcess {
@@ -19,9 +20,11 @@ impl DaemonProcess {
     }
 
     /// One that has ended since it was found has said farewell to nobody.
-    pub(super) fn adopt_worker(&mut self, kernel: &mut Kernel, id: WorkerId) {
+    pub(super) fn adopt_worker(&mut self, kernel: &mut Kernel, id: WorkerId, resource: ResourceId) {
         kernel.tell(self.host, "daemon", || format!("adopts worker {}", id.0));
-        let Some(pid) = kernel.host(self.host).lock else { return self.miss_worker(kernel, id, WorkerExit::Signal(9)) };
+        let Some(pid) = kernel.share((self.host, resource)).lock else {
+            return self.miss_worker(kernel, id, WorkerExit::Signal(9));
+        };
         kernel.adoptions += 1;
         kernel.open_channel(self.pid, id, pid);
         kernel.tell_daemon(pid, FromWorker::Started(pid));

@@ -7,7 +7,7 @@ use hastmon_core::lease::record::{NotFound, Record};
 use hastmon_core::pause::PauseRecord;
 
 use crate::kernel::host::OnDisk;
-use crate::kernel::ids::{HostId, Pid};
+use crate::kernel::ids::{HostId, Pid, ResourceId, Site};
 use crate::kernel::{Happening, Kernel, What};
 
 /// How long an access takes.
@@ -17,21 +17,21 @@ const TELLS: (Duration, Duration) = (Duration::from_micros(10), Duration::from_m
 
 impl Kernel {
     /// Begins to write a record.
-    pub(crate) fn write_record(&mut self, host: HostId, pid: Pid, id: u64, record: Record) {
+    pub(crate) fn write_record(&mut self, host: HostId, pid: Pid, id: (ResourceId, u64), record: Record) {
         self.write(host, pid, id, OnDisk::Vote(record));
     }
 
     /// Begins to write the record of a pause.
-    pub(crate) fn write_pause(&mut self, host: HostId, pid: Pid, id: u64, record: PauseRecord) {
+    pub(crate) fn write_pause(&mut self, host: HostId, pid: Pid, id: (ResourceId, u64), record: PauseRecord) {
         self.write(host, pid, id, OnDisk::Pause(record));
     }
 
     /// What a daemon that starts finds of pauses: at once, since it waits for that.
     pub(crate) fn pauses_found(&self, host: HostId) -> Vec<PauseRecord> {
-        self.host(host).disk.pause.iter().cloned().collect()
+        self.host(host).disk.files.iter().filter_map(|files| files.pause.clone()).collect()
     }
 
-    fn write(&mut self, host: HostId, pid: Pid, id: u64, what: OnDisk) {
+    fn write(&mut self, host: HostId, pid: Pid, id: (ResourceId, u64), what: OnDisk) {
         let slow = self.host(host).disk.slow;
         let takes = self.rng.between(TAKES) + self.rng.between((Duration::ZERO, slow));
         let now = self.now;
@@ -53,25 +53,25 @@ impl Kernel {
     }
 
     /// What is found.
-    pub(crate) fn record_found(&self, host: HostId) -> Result<Option<Record>, NotFound> {
+    pub(crate) fn record_found(&self, (host, resource): Site) -> Result<Option<Record>, NotFound> {
         let disk = &self.host(host).disk;
-        match (disk.fails, disk.is_damaged) {
+        match (disk.fails, disk.files[resource.0].is_damaged) {
             (true, _) => Err(NotFound::Unreadable("input/output error".to_string())),
             (false, true) => Err(NotFound::Damaged("it is damaged".to_string())),
-            (false, false) => Ok(disk.record.clone()),
+            (false, false) => Ok(disk.files[resource.0].record.clone()),
         }
     }
 
     /// A record is there, unless the disk fails.
-    pub(crate) fn disk_writes(&mut self, host: HostId, pid: Pid, id: u64) {
+    pub(crate) fn disk_writes(&mut self, host: HostId, pid: Pid, id: (ResourceId, u64)) {
         let disk = &mut self.host_mut(host).disk;
         let Some(at) = disk.writes.iter().position(|write| (write.0, write.1) == (pid, id)) else { return };
-        let Some((_, _, what)) = disk.writes.remove(at) else { return };
+        let Some((_, (resource, _), what)) = disk.writes.remove(at) else { return };
         let is_pause = matches!(what, OnDisk::Pause(_));
         let result = if disk.fails || disk.is_full {
             Err("input/output error".to_string())
         } else {
-            disk.take(what);
+            disk.files[resource.0].take(what);
             Ok(())
         };
         let at = self.now + self.rng.between(TELLS);
@@ -91,7 +91,7 @@ impl Kernel {
             disk.writes.drain(..).partition(|write| pid.is_none_or(|pid| write.0 == pid));
         disk.writes.extend(stay);
         if !disk.fails && !disk.is_full {
-            gone.into_iter().take(done).for_each(|(_, _, what)| disk.take(what));
+            gone.into_iter().take(done).for_each(|(_, (resource, _), what)| disk.files[resource.0].take(what));
         }
     }
 }

@@ -64,6 +64,7 @@ pub(crate) enum Fault {
     LoseRecords(HostId),
     /// It will find those that were there when this was called the last time: a snapshot put back.
     OldRecords(HostId),
+    /// An operator gives all resources of a node this role.
     Operator(HostId, Role),
     /// An operator wants the resource on another node, or on the best.
     Switchover(HostId, Option<HostId>),

@@ -14,11 +14,11 @@ use hastmon_core::time::{Instant, look_after};
 
 use crate::agenda::Time;
 use crate::kernel::What;
-use crate::kernel::ids::Pid;
+use crate::kernel::ids::{Pid, ResourceId};
 use crate::kernel::scripts::Mood;
 
-/// The one resource of a simulated cluster.
-pub(crate) const RESOURCE: &str = "web";
+/// The resource that every cluster has: the one that dies, is paused and is moved.
+pub(crate) const RESOURCE: &str = ResourceId::FIRST.name();
 
 #[derive(Debug)]
 pub(crate) struct Host {
@@ -35,14 +35,8 @@ pub(crate) struct Host {
     pub(crate) deferred: Vec<What>,
     /// The process that accepts connections.
     pub(crate) daemon: Option<Pid>,
-    /// The worker that may act here; others wait for its end.
-    pub(crate) lock: Option<Pid>,
-    /// The last one that had it was killed, and had no daemon to remove its lock.
-    pub(crate) is_lock_left: bool,
-    /// What a worker has noted as running.
-    pub(crate) noted: Option<Started>,
-    /// The daemon has found a note whose worker was still there: its first worker reads that.
-    pub(crate) is_note_read: bool,
+    /// By resource.
+    pub(crate) shares: Vec<Share>,
     /// Its daemon, or the next one, dies after so many more actions, and is away for so long.
     pub(crate) crash: Option<(usize, Duration)>,
     /// Its daemon is about to end, and the next one starts so much later.
@@ -51,8 +45,6 @@ pub(crate) struct Host {
     pub(crate) roles: Roles,
     /// What a daemon has found that hangs in its start.
     pub(crate) found: Option<Found>,
-    /// The resource runs.
-    pub(crate) runs: bool,
     pub(crate) mood: Mood,
     pub(crate) no_processes_left: bool,
     /// How late its timers may fire.
@@ -63,24 +55,47 @@ pub(crate) struct Host {
     pub(crate) is_shorter: bool,
 }
 
-/// What outlives a loss of power: the record of the vote.
-#[derive(Debug, Default)]
-pub(crate) struct Disk {
+/// What a host has of one resource while it has power.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Share {
+    /// The worker that may act here; others wait for its end.
+    pub(crate) lock: Option<Pid>,
+    /// The last one that had it was killed, and had no daemon to remove its lock.
+    pub(crate) is_lock_left: bool,
+    /// What a worker has noted as running.
+    pub(crate) noted: Option<Started>,
+    /// The daemon has found a note whose worker was still there: its first worker reads that.
+    pub(crate) is_note_read: bool,
+    /// The resource runs.
+    pub(crate) runs: bool,
+}
+
+/// What a disk has of one resource.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Files {
+    /// That of the vote.
     pub(crate) record: Option<Record>,
     /// And that of the pause.
     pub(crate) pause: Option<PauseRecord>,
     /// What was there when somebody made a copy.
     pub(crate) copy: (Option<Record>, Option<PauseRecord>),
+    /// What is there makes no sense.
+    pub(crate) is_damaged: bool,
+}
+
+/// What outlives a loss of power.
+#[derive(Debug, Default)]
+pub(crate) struct Disk {
+    /// By resource.
+    pub(crate) files: Vec<Files>,
     /// It neither takes nor gives anything.
     pub(crate) fails: bool,
     /// It gives what it has, and takes nothing.
     pub(crate) is_full: bool,
-    /// What is there makes no sense.
-    pub(crate) is_damaged: bool,
     /// What is added to the time that each access takes.
     pub(crate) slow: Duration,
     /// Records on their way to it, in their order: by which process, and named how.
-    pub(super) writes: VecDeque<(Pid, u64, OnDisk)>,
+    pub(super) writes: VecDeque<(Pid, (ResourceId, u64), OnDisk)>,
     /// When the last of them will be there.
     pub(super) busy_until: Time,
 }
@@ -92,7 +107,7 @@ pub(crate) enum OnDisk {
     Pause(PauseRecord),
 }
 
-impl Disk {
+impl Files {
     /// It is there.
     pub(super) fn take(&mut self, what: OnDisk) {
         match what {
@@ -109,6 +124,8 @@ impl Host {
     pub(crate) fn new(name: String, config: Config, clock: Clock, mood: Mood) -> Self {
         Self {
             name,
+            shares: vec![Share::default(); config.resources.len()],
+            disk: Disk { files: vec![Files::default(); config.resources.len()], ..Disk::default() },
             config,
             clock,
             up: false,
@@ -116,19 +133,13 @@ impl Host {
             stunned: None,
             deferred: Vec::new(),
             daemon: None,
-            lock: None,
             crash: None,
             back_after: None,
             roles: Roles::default(),
             found: None,
-            is_lock_left: false,
-            noted: None,
-            is_note_read: false,
-            runs: false,
             mood,
             no_processes_left: false,
             lateness: LATENESS,
-            disk: Disk::default(),
             edition: 0,
             is_shorter: false,
         }

@@ -1,4 +1,4 @@
-//! What hosts and processes are called.
+//! What hosts, processes and resources are called.
 
 use std::net::{IpAddr, Ipv4Addr};
 
@@ -22,3 +22,30 @@ impl HostId {
 /// A process of a daemon or a worker; never used twice.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct Pid(pub(crate) u64);
+
+/// The resources that a cluster may have. Most have the first one alone.
+pub(crate) const RESOURCES: [&str; 3] = ["web", "mail", "db"];
+
+/// One of them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct ResourceId(pub(crate) usize);
+
+impl ResourceId {
+    pub(crate) const FIRST: Self = Self(0);
+
+    pub(crate) fn of(name: &str) -> Self {
+        Self(RESOURCES.iter().position(|known| *known == name).expect("a resource of the cluster"))
+    }
+
+    pub(crate) const fn name(self) -> &'static str {
+        RESOURCES[self.0]
+    }
+
+    /// What stands in front of a line about it.
+    pub(crate) fn prefix(self) -> String {
+        if self == Self::FIRST { String::new() } else { format!("{}: ", self.name()) }
+    }
+}
+
+/// A resource on a host.
+pub(crate) type Site = (HostId, ResourceId);

@@ -6,7 +6,7 @@ use std::time::Duration;
 use hastmon_core::hooks::{Call, Exit, Hook};
 
 use crate::agenda::Time;
-use crate::kernel::ids::{HostId, Pid};
+use crate::kernel::ids::{HostId, Pid, ResourceId, Site};
 use crate::kernel::{Happening, Kernel, What};
 
 /// One process of a script; never used twice.
@@ -23,6 +23,7 @@ pub(crate) enum Step {
 #[derive(Debug)]
 pub(crate) struct Script {
     host: HostId,
+    resource: ResourceId,
     worker: Pid,
     call: u64,
     hook: Hook,
@@ -111,7 +112,7 @@ const SIGTERM: i32 = 15;
 const SIGKILL: i32 = 9;
 
 impl Kernel {
-    pub(crate) fn run_script(&mut self, host: HostId, worker: Pid, call: &Call) {
+    pub(crate) fn run_script(&mut self, (host, resource): Site, worker: Pid, call: &Call) {
         if self.host(host).no_processes_left {
             let exit = Exit::NotStarted("no more processes".to_string());
             self.soon(worker, Happening::HookExited(call.id, exit));
@@ -121,8 +122,18 @@ impl Kernel {
         let id = ScriptId(self.new_id());
         let (hook, since) = (call.hook, self.now);
         let (call_id, is_check) = (call.id, self.host(host).daemon == Some(worker));
-        let script =
-            Script { host, worker, call: call_id, hook, since, behaviour, done: false, ended: false, is_check };
+        let script = Script {
+            host,
+            resource,
+            worker,
+            call: call_id,
+            hook,
+            since,
+            behaviour,
+            done: false,
+            ended: false,
+            is_check,
+        };
         self.scripts.insert(id, script);
         let takes = self.rng.between(takes);
         match behaviour {
@@ -175,11 +186,11 @@ impl Kernel {
 
     pub(crate) fn script_steps(&mut self, id: ScriptId, step: Step) {
         let Some(script) = self.scripts.get_mut(&id) else { return };
-        let (host, hook) = (script.host, script.hook);
+        let (host, site, hook) = (script.host, (script.host, script.resource), script.hook);
         match step {
             Step::Effect if !std::mem::replace(&mut script.done, true) => match hook {
-                Hook::Start => self.set_runs(host, true, "started"),
-                Hook::Stop | Hook::Kill => self.set_runs(host, false, "stopped"),
+                Hook::Start => self.set_runs(site, true, "started"),
+                Hook::Stop | Hook::Kill => self.set_runs(site, false, "stopped"),
                 _ => {}
             },
             Step::Effect => {}
@@ -191,7 +202,7 @@ impl Kernel {
                 let (worker, call, took) = (script.worker, script.call, self.now - script.since);
                 self.scripts.remove(&id);
                 let exit = match (hook, exit) {
-                    (Hook::Status, Exit::Code(0)) => Exit::Code(i32::from(!self.host(host).runs)),
+                    (Hook::Status, Exit::Code(0)) => Exit::Code(i32::from(!self.share(site).runs)),
                     (_, exit) => exit,
                 };
                 self.whisper(host, "script", || format!("{hook} ends after {took:.3?}: {exit:?}"));
@@ -201,22 +212,27 @@ impl Kernel {
     }
 
     /// The resource starts or stops to run, whoever did it.
-    pub(crate) fn set_runs(&mut self, host: HostId, runs: bool, why: &str) {
-        if self.host(host).runs == runs {
+    pub(crate) fn set_runs(&mut self, site @ (host, resource): Site, runs: bool, why: &str) {
+        if self.share(site).runs == runs {
             return;
         }
-        self.host_mut(host).runs = runs;
-        self.tell(host, "", || format!("==== the resource {}: {why}", if runs { "RUNS" } else { "does not run" }));
+        self.share_mut(site).runs = runs;
+        let state = if runs { "RUNS" } else { "does not run" };
+        self.tell(host, "", || format!("{}==== the resource {state}: {why}", resource.prefix()));
         self.count_running();
     }
 
-    /// Notes where the resource runs now, after something has changed that.
+    /// Notes where each resource runs now, after something has changed that.
     pub(crate) fn count_running(&mut self) {
-        let hosts = self.hosts.iter().enumerate();
-        let running =
-            hosts.filter(|(_, host)| host.up && !host.paused && host.runs).map(|(at, _)| HostId(at)).collect();
-        if self.exclusion.note(self.now, running) {
-            self.trace.tell(self.now, "!!!!", || "the resource runs on two hosts at once".to_string());
+        for resource in self.resources() {
+            let (now, hosts) = (self.now, self.hosts.iter().enumerate());
+            let running = hosts
+                .filter(|(_, host)| host.up && !host.paused && host.shares[resource.0].runs)
+                .map(|(at, _)| HostId(at))
+                .collect();
+            if self.exclusion_of(resource).note(now, running) {
+                self.trace.tell(self.now, "!!!!", || resource.prefix() + "the resource runs on two hosts at once");
+            }
         }
     }
 
@@ -225,13 +241,16 @@ impl Kernel {
     }
 
     /// A `start` is under way, whoever has asked for it.
-    pub(crate) fn is_starting(&self, host: HostId) -> bool {
-        self.scripts.values().any(|script| script.host == host && script.hook == Hook::Start && !script.ended)
+    pub(crate) fn is_starting(&self, site: Site) -> bool {
+        self.scripts
+            .values()
+            .any(|script| (script.host, script.resource) == site && script.hook == Hook::Start && !script.ended)
     }
 
-    /// Calls on a host that another worker has made.
-    pub(crate) fn scripts_of_others(&self, host: HostId, worker: Pid) -> Vec<(Pid, u64, Hook)> {
-        let is_other = |script: &&Script| script.host == host && script.worker != worker && !script.is_check;
+    /// Calls for a resource on a host that another worker has made.
+    pub(crate) fn scripts_of_others(&self, site: Site, worker: Pid) -> Vec<(Pid, u64, Hook)> {
+        let is_other =
+            |script: &&Script| (script.host, script.resource) == site && script.worker != worker && !script.is_check;
         let others = self.scripts.values().filter(is_other);
         others.map(|script| (script.worker, script.call, script.hook)).collect()
     }

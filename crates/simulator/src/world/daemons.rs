@@ -9,7 +9,6 @@ use hastmon_core::wire::request::Request;
 use super::{Process, World};
 use crate::daemon_process::DaemonProcess;
 use crate::kernel::faults::Fault;
-use crate::kernel::host::RESOURCE;
 use crate::kernel::ids::{HostId, Pid};
 use crate::kernel::{Happening, What};
 
@@ -32,20 +31,17 @@ impl World {
         if !there.up || there.paused || there.daemon.is_some() || there.found.is_some() {
             return;
         }
-        let waiting = there.lock.and_then(|holder| self.ask_worker(holder));
-        let there = self.kernel.host_mut(host);
-        let left = there
-            .noted
-            .clone()
-            .filter(|_| waiting.is_none())
-            .map(|runs| Left { runs, is_in_hand: there.lock.is_some() });
-        there.is_note_read = left.as_ref().is_some_and(|left| left.is_in_hand);
-        there.found = Some(Found {
-            waiting: waiting.into_iter().map(|waiting| (RESOURCE.to_string(), waiting)).collect(),
-            left: left.into_iter().map(|left| (RESOURCE.to_string(), left)).collect(),
-            roles: std::mem::take(&mut there.roles),
-            ..Found::default()
-        });
+        let mut found = Found { roles: std::mem::take(&mut self.kernel.host_mut(host).roles), ..Found::default() };
+        for resource in self.kernel.resources() {
+            let waiting = self.kernel.share((host, resource)).lock.and_then(|holder| self.ask_worker(holder));
+            let share = self.kernel.share_mut((host, resource));
+            let noted = share.noted.clone().filter(|_| waiting.is_none());
+            let left = noted.map(|runs| Left { runs, is_in_hand: share.lock.is_some() });
+            share.is_note_read = left.as_ref().is_some_and(|left| left.is_in_hand);
+            found.waiting.extend(waiting.map(|waiting| (resource.name().to_string(), waiting)));
+            found.left.extend(left.map(|left| (resource.name().to_string(), left)));
+        }
+        self.kernel.host_mut(host).found = Some(found);
     }
 
     /// One that does not answer in time is dismissed.

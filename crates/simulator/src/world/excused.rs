@@ -7,13 +7,13 @@ use hastmon_core::timing::terms;
 use super::World;
 use crate::kernel::faults::{Fault, Whom};
 use crate::kernel::host::Host;
-use crate::kernel::ids::{HostId, Pid};
+use crate::kernel::ids::{HostId, Pid, ResourceId};
 
 impl World {
     /// Whether a host that is up, beside this one, has the record of a vote.
-    fn others_have_voted(&self, host: HostId) -> bool {
+    fn others_have_voted(&self, host: HostId, resource: ResourceId) -> bool {
         let others = self.kernel.hosts.iter().enumerate().filter(|(at, other)| *at != host.0 && other.up);
-        others.filter_map(|(_, other)| other.disk.record.as_ref()).any(|record| record.epoch > 0)
+        others.filter_map(|(_, other)| other.disk.files[resource.0].record.as_ref()).any(|record| record.epoch > 0)
     }
 
     /// Whether a crash would leave the resource, or a script that may start it, running with no worker to stop it.
@@ -21,15 +21,20 @@ impl World {
         let (Fault::KillDaemon(host) | Fault::KillWorker(host) | Fault::StopDaemon(host)) = fault else { return false };
         let daemon = self.kernel.host(*host).daemon.is_some();
         let attended = self.workers(*host).any(|worker| self.kernel.is_attended(*host, worker.pid));
-        let busy = self.kernel.host(*host).runs || self.kernel.is_starting(*host);
+        let site = (*host, ResourceId::FIRST);
+        let busy = self.kernel.share(site).runs || self.kernel.is_starting(site);
         match fault {
-            Fault::KillWorker(_) => !daemon || self.kernel.is_starting(*host),
+            Fault::KillWorker(_) => !daemon || self.kernel.is_starting(site),
             _ => busy && !attended,
         }
     }
 
-    /// Whether a fault would leave the resource, or a script that may start it, with neither daemon nor worker able to act.
+    /// Whether a fault would leave a resource, or a script that may start it, with neither daemon nor worker able to act.
     pub(super) fn is_beyond_the_rule(&self, fault: &Fault) -> bool {
+        self.kernel.resources().any(|resource| self.is_beyond_the_rule_for(fault, resource))
+    }
+
+    fn is_beyond_the_rule_for(&self, fault: &Fault, resource: ResourceId) -> bool {
         let able = |pid: &Pid| !self.frozen.contains_key(pid);
         let (host, hits_daemon, hits_workers) = match fault {
             Fault::KillWorker(host) | Fault::Freeze(host, Whom::Workers) => (*host, false, true),
@@ -48,25 +53,25 @@ impl World {
                         || record.voters != Voters::of(&config.resources[0])
                         || self.are_times_forgotten(host.0, record)
                 };
-                return disk.record.as_ref().is_some_and(is_needed)
-                    || !self.others_have_voted(*host)
+                return disk.files[resource.0].record.as_ref().is_some_and(is_needed)
+                    || !self.others_have_voted(*host, resource)
                     || self.have_voters_changed();
             }
             // Times that are shortened then come to the same.
             Fault::Retime(host) => {
                 return !self.kernel.host(*host).is_shorter
                     && self.faults.contains_key("lost records")
-                    && self.kernel.hosts.iter().any(|host| host.disk.record.is_none());
+                    && self.kernel.hosts.iter().any(|host| host.disk.files[resource.0].record.is_none());
             }
-            Fault::DiskDamaged(host) => return self.is_far_ahead(*host),
+            Fault::DiskDamaged(host) => return self.is_far_ahead(*host, resource),
             Fault::Voters(..) | Fault::TryVoters(..) => {
                 return self.faults.contains_key("lost records") && !self.have_voters_changed();
             }
             _ => return false,
         };
-        let busy = self.kernel.host(host).runs || self.kernel.is_starting(host);
+        let busy = self.kernel.share((host, resource)).runs || self.kernel.is_starting((host, resource));
         let daemon = self.daemon_of(host).is_some_and(|pid| able(&pid)) && self.kernel.host(host).back_after.is_none();
-        let worker = self.workers(host).any(|worker| able(&worker.pid));
+        let worker = self.workers(host).any(|worker| worker.resource == resource && able(&worker.pid));
         let paused = self.kernel.host(host).paused;
         match (hits_daemon, hits_workers) {
             (true, true) => paused || (busy && !(daemon && worker)),
@@ -78,9 +83,9 @@ impl World {
 
     /// The file of a host is two changes or more from the voters on some disk. Its record alone keeps it from voting with a majority that has no node in
     /// common with one of those.
-    fn is_far_ahead(&self, host: HostId) -> bool {
+    fn is_far_ahead(&self, host: HostId, resource: ResourceId) -> bool {
         let file = Voters::of(&self.kernel.host(host).config.resources[0]);
-        let mut records = self.kernel.hosts.iter().filter_map(|host| host.disk.record.as_ref());
+        let mut records = self.kernel.hosts.iter().filter_map(|host| host.disk.files[resource.0].record.as_ref());
         records.any(|record| record.voters.difference(&file).len() > 1)
     }
 

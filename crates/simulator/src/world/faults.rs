@@ -8,8 +8,8 @@ use hastmon_core::wire::request::Request;
 use super::{Process, World};
 use crate::kernel::Happening;
 use crate::kernel::faults::{Fault, Whom};
-use crate::kernel::host::{LATENESS, RESOURCE};
-use crate::kernel::ids::{HostId, Pid};
+use crate::kernel::host::{Files, LATENESS, RESOURCE};
+use crate::kernel::ids::{HostId, Pid, ResourceId};
 
 impl World {
     /// Something goes wrong now.
@@ -52,19 +52,16 @@ impl World {
             Fault::Forget(host) => self.kernel.forget_connections(host),
             Fault::Slow(from, to, extra) => self.kernel.slow_down(from, to, extra),
             Fault::Lag(host, late) => self.kernel.host_mut(host).lateness = late.max(LATENESS),
-            Fault::ResourceDies(host) => self.kernel.set_runs(host, false, "it died"),
+            Fault::ResourceDies(host) => self.kernel.set_runs((host, ResourceId::FIRST), false, "it died"),
             Fault::SetMood(host, mood) => self.kernel.host_mut(host).mood = *mood,
             Fault::NoProcesses(host, none) => self.kernel.host_mut(host).no_processes_left = none,
             Fault::DiskFails(host, fails) => self.kernel.host_mut(host).disk.fails = fails,
             Fault::DiskFull(host, is_full) => self.kernel.host_mut(host).disk.is_full = is_full,
-            Fault::DiskDamaged(host) => self.kernel.host_mut(host).disk.is_damaged = true,
-            Fault::LoseRecords(host) => self.replace_records(host, (None, None)),
-            Fault::OldRecords(host) => {
-                let disk = &mut self.kernel.host_mut(host).disk;
-                let (now, copy) = ((disk.record.clone(), disk.pause.clone()), disk.copy.clone());
-                disk.copy = now;
-                self.replace_records(host, copy);
-            }
+            Fault::DiskDamaged(host) => self.kernel.host_mut(host).disk.files[0].is_damaged = true,
+            Fault::LoseRecords(host) => self.replace_records(host, |_| (None, None)),
+            Fault::OldRecords(host) => self.replace_records(host, |files| {
+                std::mem::replace(&mut files.copy, (files.record.clone(), files.pause.clone()))
+            }),
             Fault::DiskSlow(host, slow) => self.kernel.host_mut(host).disk.slow = slow,
             Fault::Operator(..)
             | Fault::Force(_)
@@ -84,7 +81,7 @@ impl World {
     fn ask(&mut self, fault: Fault) {
         match fault {
             Fault::Operator(host, role) => {
-                let resources = vec![RESOURCE.to_string()];
+                let resources = self.kernel.resources().map(|resource| resource.name().to_string()).collect();
                 self.tell_daemon(host, Happening::Control(Request::SetRole { role, resources, force: false }));
             }
             Fault::Force(host) => {
@@ -135,11 +132,15 @@ impl World {
     }
 
     /// Other records are on the disk of a host whose daemon does not run. Who has lost its record does not know which epochs it has seen.
-    fn replace_records(&mut self, host: HostId, records: (Option<Record>, Option<PauseRecord>)) {
-        if self.daemon_of(host).is_none() {
-            let disk = &mut self.kernel.host_mut(host).disk;
-            (disk.record, disk.pause) = records;
-            self.kernel.exclusion.epochs_excused = true;
+    fn replace_records(&mut self, host: HostId, by: impl Fn(&mut Files) -> (Option<Record>, Option<PauseRecord>)) {
+        let is_unread = self.daemon_of(host).is_none();
+        for resource in self.kernel.resources() {
+            let files = &mut self.kernel.host_mut(host).disk.files[resource.0];
+            let records = by(files);
+            if is_unread {
+                (files.record, files.pause) = records;
+                self.kernel.exclusion_of(resource).epochs_excused = true;
+            }
         }
     }
 
@@ -159,9 +160,13 @@ impl World {
         let lost = self.kernel.host_mut(host);
         lost.deferred.clear();
         lost.stunned = None;
-        (lost.noted, lost.back_after, lost.roles) = Default::default();
-        (lost.up, lost.paused, lost.daemon, lost.lock, lost.found) = (false, false, None, None, None);
-        self.kernel.set_runs(host, false, "no power");
+        (lost.back_after, lost.roles) = Default::default();
+        (lost.up, lost.paused, lost.daemon, lost.found) = (false, false, None, None);
+        for resource in self.kernel.resources() {
+            let share = self.kernel.share_mut((host, resource));
+            (share.noted, share.lock) = (None, None);
+            self.kernel.set_runs((host, resource), false, "no power");
+        }
     }
 
     pub(super) fn boot(&mut self, host: HostId) {

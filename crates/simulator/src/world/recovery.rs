@@ -45,8 +45,9 @@ impl World {
                 self.at(now + beat * 9, Fault::StartDaemon(*host));
                 self.at(now + beat * 10, Fault::Operator(*host, roles[host.0]));
             }
-            let role = self.role(*host);
-            if role != Some(roles[host.0]) && (role == Some(Role::Init) || roles[host.0] == Role::Watchdog) {
+            let is_idle =
+                |role| role != Some(roles[host.0]) && (role == Some(Role::Init) || roles[host.0] == Role::Watchdog);
+            if self.kernel.resources().any(|resource| is_idle(self.role_of(*host, resource))) {
                 self.apply(Fault::Operator(*host, roles[host.0]));
             }
         }
@@ -59,10 +60,10 @@ impl World {
         let hosts: Vec<HostId> = (0..self.kernel.hosts.len()).map(HostId).filter(|host| !off.contains(host)).collect();
         hosts.iter().for_each(|host| self.apply(Fault::StopDaemon(*host)));
         self.run_for(beat * 12);
-        assert!(self.kernel.exclusion.running().is_empty(), "all daemons were told to stop");
-        self.kernel.exclusion.epochs_excused = true;
+        assert!(self.kernel.exclusions().all(|of| of.running().is_empty()), "all daemons were told to stop");
+        self.kernel.resources().for_each(|resource| self.kernel.exclusion_of(resource).epochs_excused = true);
         for host in &hosts {
-            self.kernel.host_mut(*host).disk.record = None;
+            self.kernel.host_mut(*host).disk.files.iter_mut().for_each(|files| files.record = None);
             self.apply(Fault::StartDaemon(*host));
         }
         self.run_for(beat);
@@ -74,6 +75,9 @@ impl World {
         let mut wanted = self.kernel.host(host).config.resources[0].nodes.clone();
         wanted.sort();
         // None are known where the vote is bound since before a restart.
-        self.voters_in_force(host).is_none_or(|names| names.is_empty() || names == wanted)
+        self.kernel
+            .resources()
+            .filter_map(|resource| self.voters_of(host, resource))
+            .all(|names| names.is_empty() || names == wanted)
     }
 }
