@@ -442,3 +442,42 @@ fn a_host_that_could_not_be_turned_off_is_not_taken_for_off_by_later_daemons() {
         assert_eq!(world.kernel.exclusion.changes.len(), 1, "it ran all the time, seed {seed}");
     }
 }
+
+/// With a `timeout` of one heartbeat a session is given up before its link is. If the next one kept that link open, the late answer would be read and
+/// count for nobody.
+#[test]
+fn of_two_hosts_none_is_turned_off_within_a_lease_of_an_answer_that_came_late_over_a_silent_link() {
+    let cluster = Cluster { timeout: BEAT, fence: Some(FENCE), ..Cluster::new(&THREE[..2]).with_lease() };
+    for seed in 0..60 {
+        let mut world = cluster.build(seed, Detail::Story);
+        // Awake in some runs, and calm in others.
+        let anywhere = world.kernel.rng.between((BEAT * 2, BEAT * 14));
+        world.run_for(anywhere);
+        // One more question gets through. Its answer is held, and then has a moment to arrive.
+        let (now, held) = (world.now(), world.kernel.rng.between((BEAT, BEAT * 2)));
+        world.apply(Fault::Cut(B, A));
+        world.at(now + BEAT, Fault::Cut(A, B));
+        world.at(now + held, Fault::Heal(B, A));
+        world.at(now + held + BEAT * 2 / 3, Fault::Cut(B, A));
+        world.run_for(BEAT * 10);
+        assert_eq!(world.kernel.broken(), [""; 0], "seed {seed}");
+        assert_eq!(fenced(&world), [(A, B)], "after a whole lease of silence, seed {seed}");
+    }
+}
+
+#[test]
+fn of_two_hosts_none_is_turned_off_whose_answer_is_only_later_than_the_timeout() {
+    let cluster = Cluster { timeout: BEAT, fence: Some(FENCE), ..Cluster::new(&THREE[..2]).with_lease() };
+    let mut given_up = 0;
+    for seed in 0..60 {
+        let mut world = cluster.build(seed, Detail::Story);
+        let anywhere = world.kernel.rng.between((BEAT * 2, BEAT * 14));
+        world.run_for(anywhere);
+        world.apply(Fault::Cut(B, A));
+        world.at(world.now() + BEAT * 3 / 2, Fault::Heal(B, A));
+        world.run_for(BEAT * 20);
+        assert_eq!((fenced(&world), world.kernel.exclusion.changes.len()), (vec![], 1), "seed {seed}");
+        given_up += usize::from(world.kernel.trace.show().contains("no answer for 1s"));
+    }
+    assert!(given_up > 0);
+}
