@@ -364,6 +364,7 @@ pub(crate) fn run(plan: &Plan) -> ExitCode {
         told(info);
     }));
     if plan.trace {
+        SEED.set(plan.seed);
         let (world, outcome) = one(plan.seed, plan.weather, Detail::Story);
         println!("{}", world.kernel.trace.show());
         return tell_broken(plan.seed, plan.weather, &outcome.broken);
