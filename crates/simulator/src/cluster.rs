@@ -8,7 +8,7 @@ use hastmon_core::types::Role;
 
 use crate::kernel::Kernel;
 use crate::kernel::host::{Clock, Host, RESOURCE};
-use crate::kernel::ids::{HostId, RESOURCES};
+use crate::kernel::ids::{HostId, ResourceId};
 use crate::kernel::scripts::Mood;
 use crate::rng::Rng;
 use crate::trace::{Detail, Trace};
@@ -159,7 +159,7 @@ impl Cluster {
         }
         text += "}\n";
         let (common, first) = text.split_at(text.find("resource ").unwrap());
-        RESOURCES[..self.resources].iter().fold(common.to_string(), |text, name| text + &first.replace(RESOURCE, name))
+        (0..self.resources).fold(common.to_string(), |text, at| text + &first.replace(RESOURCE, &ResourceId(at).name()))
     }
 
     fn config(&self, text: &str, name: &str) -> Config {

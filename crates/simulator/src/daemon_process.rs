@@ -171,11 +171,11 @@ impl DaemonProcess {
                 Some(Input::RecordFound { resource, found })
             }
             Happening::Recorded((of, id), result) => {
-                let resource = of.name().to_string();
+                let resource = of.name();
                 Some(Input::Recorded { resource, id, result })
             }
             Happening::PauseRecorded((of, id), result) => {
-                let resource = of.name().to_string();
+                let resource = of.name();
                 Some(Input::PauseRecorded { resource, id, result })
             }
             Happening::ToWorker | Happening::Beat(_) => unreachable!("not for a daemon"),

@@ -203,21 +203,38 @@ fn a_primary_that_can_start_no_process_leaves_a_dead_resource_to_another_node() 
 
 #[test]
 fn whatever_goes_wrong_within_the_rule_it_never_runs_twice() {
-    let plan = Plan { hours: 12.0, seed: 0, threads: 2, weather: Weather::Rule, trace: false, mutation: None };
+    let plan = Plan {
+        hours: 12.0,
+        seed: 0,
+        threads: 2,
+        weather: Weather::Rule,
+        trace: false,
+        mutation: None,
+        resources: None,
+    };
     let summary = proof::many(&plan);
     assert_eq!(summary.broken, None);
 }
 
 #[test]
 fn whatever_goes_wrong_one_node_runs_it_when_that_is_over() {
-    let plan = Plan { hours: 4.0, seed: 0, threads: 2, weather: Weather::Beyond, trace: false, mutation: None };
+    let plan = Plan {
+        hours: 4.0,
+        seed: 0,
+        threads: 2,
+        weather: Weather::Beyond,
+        trace: false,
+        mutation: None,
+        resources: None,
+    };
     let summary = proof::many(&plan);
     assert_eq!(summary.broken, None);
 }
 
 #[test]
 fn on_ordinary_days_nothing_is_interrupted_without_need() {
-    let plan = Plan { hours: 1.0, seed: 0, threads: 2, weather: Weather::Fair, trace: false, mutation: None };
+    let plan =
+        Plan { hours: 1.0, seed: 0, threads: 2, weather: Weather::Fair, trace: false, mutation: None, resources: None };
     assert_eq!(proof::many(&plan).broken, None);
 }
 
@@ -254,13 +271,13 @@ fn resources_that_share_links_are_adopted_and_taken_over_each_by_itself() {
     world.run_for(BEAT * 10);
     assert_eq!((places(&world), world.kernel.broken()), (vec![B; 3], vec![]));
     world.kernel.set_runs((A, ResourceId(2)), true, "by hand");
-    assert!(world.kernel.broken()[0].starts_with("db: "), "the last one is watched like the first");
+    assert!(world.kernel.broken()[0].starts_with("web2: "), "the last one is watched like the first");
 }
 
 #[test]
 fn the_same_seed_gives_the_same_trace() {
-    let (first, _) = proof::one(5, Weather::Beyond, Detail::All);
-    let (second, _) = proof::one(5, Weather::Beyond, Detail::All);
+    let (first, _) = proof::one(5, Weather::Beyond, None, Detail::All);
+    let (second, _) = proof::one(5, Weather::Beyond, None, Detail::All);
     assert!(first.kernel.trace.lines().len() > 1_000);
     assert!(first.kernel.trace.lines() == second.kernel.trace.lines());
 }

@@ -69,12 +69,13 @@ use kernel::faults::Weather;
 use proof::Plan;
 
 const USAGE: &str = "\
-usage: hastmon-simulator [--hours N] [--seed S] [--threads N] [--fair | --beyond] [--trace]
+usage: hastmon-simulator [--hours N] [--seed S] [--threads N] [--fair | --beyond] [--resources N] [--trace]
   --hours N    simulate N cluster hours (10)
   --seed S     the first run has the seed S, the next one S + 1 (a fresh one)
   --threads N  at the same time (one for each processor)
   --fair       maintenance, and one fault at a time: nothing is interrupted for longer than the manual says
   --beyond     with faults that the lease cannot help: two primaries are counted, and no failure
+  --resources N  in each storm without a fence script (one; in a tenth two or three)
   --trace      only the run with the seed S, with all that happens
   --mutation R with the rule R switched off: two primaries must be found, and none with it; R+S: both off; R,S: first R, then S;
                all: each in turn (needs --features mutations)";
@@ -97,6 +98,7 @@ fn plan(mut args: impl Iterator<Item = String>) -> Result<Plan, String> {
         weather: Weather::Rule,
         trace: false,
         mutation: None,
+        resources: None,
     };
     while let Some(arg) = args.next() {
         let mut number = || -> Result<String, String> { args.next().ok_or(format!("{arg} needs a value")) };
@@ -105,6 +107,7 @@ fn plan(mut args: impl Iterator<Item = String>) -> Result<Plan, String> {
             "--hours" => plan.hours = number().and_then(|n| n.parse().map_err(|_| wrong(n)))?,
             "--seed" => plan.seed = number().and_then(|n| n.parse().map_err(|_| wrong(n)))?,
             "--threads" => plan.threads = number().and_then(|n| n.parse().map_err(|_| wrong(n)))?,
+            "--resources" => plan.resources = Some(number().and_then(|n| n.parse().map_err(|_| wrong(n)))?),
             "--mutation" => plan.mutation = Some(number()?),
             "--fair" => plan.weather = Weather::Fair,
             "--beyond" => plan.weather = Weather::Beyond,

@@ -2,6 +2,7 @@
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
+use std::num::NonZero;
 use std::process::ExitCode;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -212,13 +213,15 @@ fn random_storm(seed: u64, weather: Weather) -> Storm {
 }
 
 /// One run.
-pub(crate) fn one(seed: u64, weather: Weather, detail: Detail) -> (World, Outcome) {
+pub(crate) fn one(seed: u64, weather: Weather, resources: Option<NonZero<usize>>, detail: Detail) -> (World, Outcome) {
     if weather == Weather::Fair {
         let (world, broken) = routine::one(seed, detail);
         let outcome = Outcome { broken, ..Outcome::of(&world) };
         return (world, outcome);
     }
     let mut storm = random_storm(seed, weather);
+    storm.cluster.resources =
+        resources.filter(|_| storm.fences.is_none()).map_or(storm.cluster.resources, NonZero::get);
     let mut world = storm.cluster.build(seed, detail);
     let beat = storm.cluster.heartbeat;
     // Who is fenced is switched on again, or an administrator comes.
@@ -269,6 +272,7 @@ pub(crate) struct Plan {
     pub(crate) seed: u64,
     pub(crate) threads: usize,
     pub(crate) weather: Weather,
+    pub(crate) resources: Option<NonZero<usize>>,
     pub(crate) trace: bool,
     pub(crate) mutation: Option<String>,
 }
@@ -365,9 +369,9 @@ pub(crate) fn run(plan: &Plan) -> ExitCode {
     }));
     if plan.trace {
         SEED.set(plan.seed);
-        let (world, outcome) = one(plan.seed, plan.weather, Detail::Story);
-        println!("{}", world.kernel.trace.show());
-        return tell_broken(plan.seed, plan.weather, &outcome.broken);
+        let (world, outcome) = one(plan.seed, plan.weather, plan.resources, Detail::Story);
+        println!("{}", world.kernel.trace.lines().join("\n"));
+        return tell_broken(plan.seed, plan, &outcome.broken);
     }
     if let Some(name) = &plan.mutation {
         return mutate(plan, name);
@@ -379,26 +383,29 @@ pub(crate) fn run(plan: &Plan) -> ExitCode {
     match &summary.broken {
         None => ExitCode::SUCCESS,
         Some((seed, broken, _)) => {
-            let (world, _) = one(*seed, plan.weather, Detail::Story);
+            let (world, _) = one(*seed, plan.weather, plan.resources, Detail::Story);
             println!("{}", world.kernel.trace.show());
-            tell_broken(*seed, plan.weather, broken)
+            tell_broken(*seed, plan, broken)
         }
     }
 }
 
-fn tell_broken(seed: u64, weather: Weather, broken: &[String]) -> ExitCode {
+fn tell_broken(seed: u64, plan: &Plan, broken: &[String]) -> ExitCode {
     for what in broken {
         println!("BROKEN {what}");
     }
     if broken.is_empty() {
         return ExitCode::SUCCESS;
     }
-    let weather = match weather {
+    let resources = plan.resources.map_or(String::new(), |count| format!(" --resources {count}"));
+    let weather = match plan.weather {
         Weather::Fair => " --fair",
         Weather::Rule => "",
         Weather::Beyond => " --beyond",
     };
-    println!("to see it again: cargo run --profile simulation -p hastmon-simulator -- --seed {seed}{weather} --trace");
+    println!(
+        "to see it again: cargo run --profile simulation -p hastmon-simulator -- --seed {seed}{weather}{resources} --trace"
+    );
     ExitCode::FAILURE
 }
 
@@ -416,7 +423,7 @@ pub(crate) fn many(plan: &Plan) -> Summary {
             }
             let seed = next.fetch_add(1, Ordering::Relaxed);
             SEED.set(seed);
-            let (_, outcome) = one(seed, plan.weather, Detail::Off);
+            let (_, outcome) = one(seed, plan.weather, plan.resources, Detail::Off);
             summary.lock().unwrap().add(seed, outcome, plan);
         }
     };

@@ -44,7 +44,6 @@ impl Trace {
         }
     }
 
-    #[cfg(test)]
     pub(crate) fn lines(&self) -> &[String] {
         &self.lines
     }

@@ -27,7 +27,7 @@ mod excused;
 mod faults;
 mod recovery;
 
-/// More events than this within a second of simulated time: somebody is in a loop.
+/// More events than this for each resource within a second of simulated time: somebody is in a loop.
 const MAX_EVENTS_IN_A_SECOND: u64 = 20_000;
 
 #[derive(Debug)]
@@ -127,7 +127,7 @@ impl World {
         let (second, count) = &mut self.events;
         *count = if *second == now.as_secs() { *count + 1 } else { 1 };
         *second = now.as_secs();
-        assert!(*count < MAX_EVENTS_IN_A_SECOND, "somebody is in a loop");
+        assert!(*count < MAX_EVENTS_IN_A_SECOND * self.kernel.hosts[0].shares.len() as u64, "somebody is in a loop");
         self.happen(what);
         while let Some(pid) = self.kernel.to_kill.pop() {
             self.kill(pid);
@@ -285,7 +285,7 @@ impl World {
 
     /// The same for any resource.
     pub(crate) fn voters_of(&self, host: HostId, resource: ResourceId) -> Option<Vec<String>> {
-        let voters = self.daemon(host)?.core.resource(resource.name())?.voters_in_force()?;
+        let voters = self.daemon(host)?.core.resource(&resource.name())?.voters_in_force()?;
         let mut names: Vec<String> = voters.iter().map(str::to_string).collect();
         names.sort();
         Some(names)
@@ -327,7 +327,7 @@ impl World {
     }
 
     fn role_of(&self, host: HostId, resource: ResourceId) -> Option<Role> {
-        Some(self.daemon(host)?.core.resource(resource.name())?.role())
+        Some(self.daemon(host)?.core.resource(&resource.name())?.role())
     }
 
     pub(crate) fn runs_on(&self, host: HostId) -> bool {

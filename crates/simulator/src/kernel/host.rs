@@ -18,7 +18,7 @@ use crate::kernel::ids::{Pid, ResourceId};
 use crate::kernel::scripts::Mood;
 
 /// The resource that every cluster has: the one that dies, is paused and is moved.
-pub(crate) const RESOURCE: &str = ResourceId::FIRST.name();
+pub(crate) const RESOURCE: &str = ResourceId::STEM;
 
 #[derive(Debug)]
 pub(crate) struct Host {

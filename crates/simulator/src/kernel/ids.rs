@@ -23,22 +23,21 @@ impl HostId {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct Pid(pub(crate) u64);
 
-/// The resources that a cluster may have. Most have the first one alone.
-pub(crate) const RESOURCES: [&str; 3] = ["web", "mail", "db"];
-
-/// One of them.
+/// A resource. Most clusters have the first one alone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ResourceId(pub(crate) usize);
 
 impl ResourceId {
     pub(crate) const FIRST: Self = Self(0);
+    /// The name of the first; the others have their numbers behind it.
+    pub(crate) const STEM: &str = "web";
 
     pub(crate) fn of(name: &str) -> Self {
-        Self(RESOURCES.iter().position(|known| *known == name).expect("a resource of the cluster"))
+        Self(name[Self::STEM.len()..].parse().unwrap_or(0))
     }
 
-    pub(crate) const fn name(self) -> &'static str {
-        RESOURCES[self.0]
+    pub(crate) fn name(self) -> String {
+        if self == Self::FIRST { Self::STEM.to_string() } else { format!("{}{}", Self::STEM, self.0) }
     }
 
     /// What stands in front of a line about it.

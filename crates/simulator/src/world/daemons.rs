@@ -38,8 +38,8 @@ impl World {
             let noted = share.noted.clone().filter(|_| waiting.is_none());
             let left = noted.map(|runs| Left { runs, is_in_hand: share.lock.is_some() });
             share.is_note_read = left.as_ref().is_some_and(|left| left.is_in_hand);
-            found.waiting.extend(waiting.map(|waiting| (resource.name().to_string(), waiting)));
-            found.left.extend(left.map(|left| (resource.name().to_string(), left)));
+            found.waiting.extend(waiting.map(|waiting| (resource.name(), waiting)));
+            found.left.extend(left.map(|left| (resource.name(), left)));
         }
         self.kernel.host_mut(host).found = Some(found);
     }

@@ -81,7 +81,7 @@ impl World {
     fn ask(&mut self, fault: Fault) {
         match fault {
             Fault::Operator(host, role) => {
-                let resources = self.kernel.resources().map(|resource| resource.name().to_string()).collect();
+                let resources = self.kernel.resources().map(|resource| resource.name()).collect();
                 self.tell_daemon(host, Happening::Control(Request::SetRole { role, resources, force: false }));
             }
             Fault::Force(host) => {
