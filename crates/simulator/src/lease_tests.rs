@@ -275,6 +275,16 @@ fn resources_that_share_links_are_adopted_and_taken_over_each_by_itself() {
 }
 
 #[test]
+fn a_disk_that_was_slow_for_many_resources_is_not_slow_for_minutes_after() {
+    let mut world = Cluster { resources: 34, ..Cluster::three().with_lease() }.build(0, Detail::Off);
+    for host in [A, B, W] {
+        world.apply(Fault::DiskSlow(host, BEAT * 3));
+        world.at(BEAT * 8, Fault::DiskSlow(host, Duration::ZERO));
+    }
+    world.until(BEAT * 40, "all run", |world| world.has_run_for(BEAT));
+}
+
+#[test]
 fn the_same_seed_gives_the_same_trace() {
     let (first, _) = proof::one(5, Weather::Beyond, None, Detail::All);
     let (second, _) = proof::one(5, Weather::Beyond, None, Detail::All);

@@ -37,10 +37,11 @@ impl Kernel {
         let now = self.now;
         let disk = &mut self.host_mut(host).disk;
         // What a daemon that is gone had yet to write keeps the disk busy no longer.
-        let free = if disk.writes.is_empty() { now } else { now.max(disk.busy_until) };
-        disk.busy_until = free + takes;
+        let is_busy = disk.writes.iter().any(|(_, (resource, _), _)| *resource == id.0);
+        let files = &mut disk.files[id.0.0];
+        let at = takes + if is_busy { now.max(files.busy_until) } else { now };
+        files.busy_until = at;
         disk.writes.push_back((pid, id, what));
-        let at = disk.busy_until;
         self.agenda.add(at, What::Disk { host, pid, id });
     }
 

@@ -81,6 +81,8 @@ pub(crate) struct Files {
     pub(crate) copy: (Option<Record>, Option<PauseRecord>),
     /// What is there makes no sense.
     pub(crate) is_damaged: bool,
+    /// When the last record that is on its way will be there. Those of other resources do not wait for it.
+    pub(super) busy_until: Time,
 }
 
 /// What outlives a loss of power.
@@ -96,8 +98,6 @@ pub(crate) struct Disk {
     pub(crate) slow: Duration,
     /// Records on their way to it, in their order: by which process, and named how.
     pub(super) writes: VecDeque<(Pid, (ResourceId, u64), OnDisk)>,
-    /// When the last of them will be there.
-    pub(super) busy_until: Time,
 }
 
 /// What is written.
