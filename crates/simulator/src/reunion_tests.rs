@@ -15,8 +15,8 @@ const HOSTS: [HostId; 3] = [HostId(0), HostId(1), HostId(2)];
 
 /// Whom each node reaches, this one included.
 fn reach(world: &World) -> Vec<u32> {
-    let lease = |host: &HostId| world.daemon(*host)?.core.resources().first()?.report()?.lease.as_ref();
-    HOSTS.iter().map(|host| lease(host).map_or(0, |lease| lease.in_reach)).collect()
+    let lease = |host: &HostId| world.daemon(*host)?.core.resources().first()?.members();
+    HOSTS.iter().map(|host| lease(host).map_or(0, |lease| lease.in_reach())).collect()
 }
 
 #[test]
