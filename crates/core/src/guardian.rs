@@ -95,6 +95,10 @@ impl Guardian {
             }
             Input::FenceExited(exit, output) => self.fenced_itself(exit, output),
             Input::Watched(enough_for) => self.account.deeds.push(Deed::Watched(enough_for)),
+            // The next daemon must not believe that it runs.
+            Input::Noticed if self.daemon != Daemon::There && self.will.state == State::Run => {
+                self.will.state = State::Unknown
+            }
             Input::Noticed => self.account.deeds.push(Deed::Noticed),
         }
         self.runner.on_timer(now);

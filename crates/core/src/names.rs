@@ -37,11 +37,6 @@ impl Names {
         self.0.insert(name, addresses);
     }
 
-    /// Whether a name has lost an address that it stood for.
-    pub fn has_moved(&self, name: &str, found: &[IpAddr]) -> bool {
-        self.get(name).is_some_and(|before| before.iter().any(|address| !found.contains(address)))
-    }
-
     /// All of them.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &[IpAddr])> {
         self.0.iter().map(|(name, addresses)| (name.as_str(), addresses.as_slice()))

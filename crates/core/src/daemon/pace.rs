@@ -10,6 +10,8 @@ pub(crate) struct Pace {
     pub(crate) starts: Line<32, 10>,
     /// Resources that act on news of another node, which costs about as much.
     pub(crate) news: Line<0, 10>,
+    /// The same of a restart or a lost link. Those begin later, and other news do not wait for them.
+    pub(crate) losses: Line<0, 10>,
     /// Scripts that are told of a complaint.
     pub(crate) complaints: Line<32, 50>,
     /// Silent guardians of standbys that are replaced. When hundreds are silent the machine is to blame, and new ones would add to its work.

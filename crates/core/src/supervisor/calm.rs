@@ -174,7 +174,8 @@ impl Supervisor {
             .as_mut()
             .filter(|tenure| cx.common.has_many() && is_well(tenure))
             .map(|tenure| &mut tenure.base.ward);
-        ward.map(|ward| ward.chores_at.get_or_insert_with(|| cx.common.pace.news.join(cx.now + at_least))).is_some()
+        let line = if at_least.is_zero() { &mut cx.common.pace.news } else { &mut cx.common.pace.losses };
+        ward.map(|ward| ward.chores_at.get_or_insert_with(|| line.join(cx.now + at_least))).is_some()
     }
 
     /// The heartbeat that was planned for `due`. Says whether more has changed than that what is expected may come later.

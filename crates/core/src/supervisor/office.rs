@@ -81,7 +81,10 @@ impl Supervisor {
             if matches!(event, SessionEvent::Failed(_) | SessionEvent::Dead) {
                 calm.lost += 1;
                 self.put_off(cx, RESTART_GRACE);
-                return self.in_turn(cx, |tenure| tenure.on_session(session, event));
+                // A link that works again is used at once.
+                if event != SessionEvent::Dead {
+                    return self.in_turn(cx, |tenure| tenure.on_session(session, event));
+                }
             }
         }
         let pause = if let SessionEvent::Heard(heard) = &event { heard.pause.clone() } else { None };

@@ -39,6 +39,8 @@ impl Tenure {
         if role == Role::Primary {
             return members.ask_now(self.now);
         }
+        // Its script has to say whether this node is ready.
+        self.base.ward.chores_at = None;
         let until = self.now + members.terms().hold().max(self.base.heartbeat() * STAND_BEATS);
         members.stand(self.now, &self.base, until);
         if released {

@@ -118,3 +118,13 @@ fn a_daemon_that_leaves_renews_all_leases_with_one_short_message_to_each_node() 
     assert_eq!(said.collect::<Vec<_>>(), [(MANY, 0); 2]);
     assert!((0..MANY).all(|number| net.permit_ends(&alloc::format!("r{number}")) == asked + s(3)));
 }
+
+#[test]
+fn a_death_that_the_guardian_has_seen_without_a_daemon_waits_for_no_turn() {
+    let (mut net, file) = many();
+    net.kill(A);
+    net.nodes[A].host.running.remove("r99");
+    net.tell(A, "r99", crate::guardian::Input::Noticed);
+    net.start(A, &file);
+    net.until(ms(500), |net| net.runs(A, "r99"));
+}
