@@ -53,8 +53,13 @@ impl Trail {
     pub(super) fn end(self) {
         // One that stays is taken over.
         let _ = self.earlier.map(Pidfile::remove);
+        let [workers, options] = &self.notes;
         if !is_in_use(&self.workers) {
-            self.notes.iter().for_each(|path| note::remove(path));
+            note::remove(workers);
+        }
+        // Roles are left only for a daemon that is to follow.
+        if !beside(&self.workers, "roles").exists() {
+            note::remove(options);
         }
     }
 }
