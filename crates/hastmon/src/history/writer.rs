@@ -68,6 +68,7 @@ impl Writer {
         let (end, ended) = channel();
         let thread = thread::Builder::new().name("history".to_string()).stack_size(STACK);
         thread.spawn(move || {
+            crate::os::realtime::step_back();
             let mut history = History::new(directory, limit);
             let mut told = None;
             for job in waiting {
