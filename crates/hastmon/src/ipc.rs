@@ -113,7 +113,9 @@ impl Manner {
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum FromWorker {
     /// What the main daemon decides by, and when that was so.
-    Account(Instant, Account),
+    Dated(Instant, Account),
+    /// The same from a worker of an earlier build, which was adopted.
+    Account(Account),
     /// An event that the worker has logged, and when. As JSON text: a daemon of another version may not know it.
     Event(Instant, String),
     /// The worker ends now.
@@ -488,5 +490,11 @@ mod tests {
     #[test]
     fn the_title_of_a_worker_is_exact() {
         assert_eq!(worker_title("web", Role::Secondary), "hastmon: web (secondary)");
+    }
+
+    #[test]
+    fn an_account_without_its_time_is_understood() {
+        let said = serde_json::json!({ "Account": Account::default() });
+        assert!(matches!(serde_json::from_value(said), Ok(FromWorker::Account(_))));
     }
 }

@@ -349,7 +349,7 @@ impl Life {
                 }
                 Action::TerminateHook(id) => self.scripts.signal(id, Signal::TERM),
                 Action::KillHook(id) => self.scripts.signal(id, Signal::KILL),
-                Action::Tell(account) => self.daemon.tell(FromWorker::Account(clock::now(), account)),
+                Action::Tell(account) => self.daemon.tell(FromWorker::Dated(clock::now(), account)),
                 Action::FenceMyself => self.scripts.fence(resource),
                 Action::Reboot => script::reboot(&resource.name),
                 Action::Event(event) => {

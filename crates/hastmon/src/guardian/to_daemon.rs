@@ -158,7 +158,7 @@ async fn room(channel: &Channel) {
 
 /// Takes a line of output from an account that is too large for a packet: the log has it. Says whether there was one.
 fn shorten(message: &mut FromWorker) -> bool {
-    let FromWorker::Account(_, account) = message else { return false };
+    let FromWorker::Dated(_, account) = message else { return false };
     let mut outputs = account
         .deeds
         .iter_mut()
@@ -217,10 +217,10 @@ mod tests {
         let (mut daemon, theirs) = connected();
         let finished = Finished { hook: Hook::Stop, outcome: Outcome::Ended(Exit::Code(0)), took: RETRY };
         let deeds = vec![Deed::Finished(finished, vec!["\0".repeat(512); 30]), Deed::Closed];
-        daemon.tell(FromWorker::Account(Instant::default(), Account { deeds, ..Account::default() }));
+        daemon.tell(FromWorker::Dated(Instant::default(), Account { deeds, ..Account::default() }));
         daemon.say();
         assert!(theirs.has_unread());
-        assert!(matches!(next(&theirs).await, FromWorker::Account(_, account) if account.deeds.len() == 2));
+        assert!(matches!(next(&theirs).await, FromWorker::Dated(_, account) if account.deeds.len() == 2));
     }
 
     #[tokio::test]

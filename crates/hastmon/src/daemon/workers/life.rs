@@ -93,7 +93,8 @@ impl Life {
                 first_word.notify_one();
                 let Ok(room) = self.news.reserve().await else { break };
                 match message {
-                    FromWorker::Account(at, account) => room.send(News::Account(self.id, at, account)),
+                    FromWorker::Dated(at, account) => room.send(News::Account(self.id, at, account)),
+                    FromWorker::Account(account) => room.send(News::Account(self.id, crate::os::clock::now(), account)),
                     FromWorker::Event(at, text) => {
                         // One of another version is in the log alone.
                         let event =
