@@ -60,7 +60,12 @@ impl Diagnostic {
         Renderer::plain().render(&[group])
     }
 
-    /// The message in one line. `text` begins at byte `start` of all that was loaded.
+    /// The message in one line, for the log: `file:line:column: message (hint)`.
+    pub fn brief(&self, file_name: &str, text: &str) -> String {
+        self.brief_from(0, file_name, text)
+    }
+
+    /// The same for a text that begins at byte `start` of all that was loaded.
     pub(super) fn brief_from(&self, start: usize, file_name: &str, text: &str) -> String {
         let before = text.get(..self.span.start.saturating_sub(start)).unwrap_or_default();
         let line = before.matches('\n').count() + 1;
