@@ -12,6 +12,7 @@ mod input;
 mod joined;
 mod lease;
 #[path = "../../crates/core/src/testing/orders.rs"]
+#[expect(dead_code, reason = "the tests of the core make more of these calls")]
 mod orders;
 mod wire;
 mod worker;
