@@ -81,7 +81,7 @@ impl Node {
         let by = MissedBy { epoch: 4, sure: nodes.clone(), nodes, is_fenced: false };
         let missed = (missing > 0).then(|| ("b".to_string(), by)).into_iter().collect();
         let answered = witnesses.iter().map(|node| (node.clone(), crate::lease::FOR_EVER)).collect();
-        self.testimony = Testimony { answered, witnesses, missed, ..Testimony::default() };
+        self.testimony = Testimony { answered, witnesses, missed };
     }
 }
 
