@@ -182,6 +182,12 @@ impl Claim {
         self.until().is_some_and(|until| now < until)
     }
 
+    /// Whether the lease ends unless a higher epoch is won.
+    #[must_use]
+    pub fn is_raising(&self) -> bool {
+        matches!(self.phase, Phase::Holding { raise: Some(_), .. }) && !self.is_forced()
+    }
+
     /// Whether it waits for votes.
     pub const fn is_standing(&self) -> bool {
         matches!(self.phase, Phase::Standing { .. })

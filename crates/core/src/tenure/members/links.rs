@@ -100,6 +100,10 @@ impl Members {
 
     /// The first beat of a connection.
     fn greet(&mut self, now: Instant, base: &mut Base, link: SessionId) {
+        // Each question for a higher epoch outdates the one before, and one node alone could not carry it.
+        if self.claim.is_raising() {
+            return self.beat_all(now, base);
+        }
         self.mind_pause(now, base);
         let ask = self.claim.renew(now);
         let voters = self.configured();
