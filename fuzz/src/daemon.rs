@@ -634,6 +634,8 @@ impl World {
             if let Some((&id, worker)) = self.workers.first_key_value() {
                 assert!(worker.told_to_end, "{id:?} goes on");
                 while self.hear_guardian(id, None) {}
+                // It may wait for its next try of a `stop` that has failed.
+                self.now = self.guardians.next_deadline(id).unwrap_or(self.now).max(self.now);
             } else {
                 self.now = self.daemon.next_deadline().expect("something to wait for");
                 self.tell(DaemonInput::Timer);

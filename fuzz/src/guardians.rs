@@ -55,6 +55,10 @@ impl Guardians {
         self.0.get_mut(&id).expect("a worker that lives")
     }
 
+    pub(super) fn next_deadline(&self, id: WorkerId) -> Option<Instant> {
+        self.0.get(&id)?.guardian.as_ref()?.next_deadline()
+    }
+
     pub(super) fn remove(&mut self, id: WorkerId) {
         self.0.remove(&id);
     }
