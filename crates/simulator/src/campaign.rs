@@ -92,7 +92,8 @@ struct Schedule {
     wanted: Duration,
     begun: usize,
     fixed: Range<u64>,
-    fresh: Rng,
+    /// `None`: the same seeds each time, so that what fails is of the change.
+    fresh: Option<Rng>,
     failed: Option<u64>,
 }
 
@@ -104,7 +105,8 @@ impl Schedule {
         }
         self.begun += 1;
         // Nine of a fixed set, then one that was never seen before.
-        if self.begun.is_multiple_of(10) { Some(self.fresh.next() >> 32) } else { self.fixed.next() }
+        let fresh = self.fresh.as_mut().filter(|_| self.begun.is_multiple_of(10));
+        fresh.map(|fresh| fresh.next() >> 32).or_else(|| self.fixed.next())
     }
 }
 
@@ -128,7 +130,7 @@ pub(crate) fn run(kind: Kind, hours: f64, check: impl Fn(&Outcome) + Sync) -> Su
         wanted: Duration::from_secs_f64(asked.unwrap_or(hours) * 3600.0),
         begun: 0,
         fixed: 0..u64::MAX,
-        fresh: Rng::new(RandomState::new().hash_one(kind)),
+        fresh: asked.map(|_| Rng::new(RandomState::new().hash_one(kind))),
         failed: None,
     });
     std::thread::scope(|scope| {
