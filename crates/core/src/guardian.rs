@@ -25,7 +25,11 @@ use crate::hooks::{Exit, Finished, Hook, HookAction, REPORT_AFTER};
 use crate::lease::FOR_EVER;
 use crate::started::Started;
 use crate::time::{Duration, Instant};
+use crate::timing;
 use crate::types::{Role, State};
+
+/// What could not be ended is tried anew when the daemon has said nothing for so long, and then after twice the time: its accounts wait meanwhile.
+const FIRST_RETRY: Duration = Duration::from_secs(4);
 
 /// The guardian of one resource.
 #[derive(Debug)]
@@ -36,6 +40,9 @@ pub struct Guardian {
     daemon: Daemon,
     /// It exits as soon as nothing vital is under way.
     leaves: bool,
+    /// When it tries anew to end the resource, and after which pause.
+    retry_at: Option<Instant>,
+    retry_pause: Duration,
     /// What the daemon was told last, with the deeds since.
     account: Account,
     out: Vec<Action>,
@@ -64,6 +71,8 @@ impl Guardian {
             will: Will::default(),
             daemon: Daemon::There,
             leaves: false,
+            retry_at: None,
+            retry_pause: FIRST_RETRY,
             account: Account {
                 deeds: was_killed.then_some(Deed::FollowsKilled).into_iter().collect(),
                 ..Account::default()
@@ -103,13 +112,14 @@ impl Guardian {
         }
         self.runner.on_timer(now);
         self.take_steps(Vec::new());
+        self.try_on(now, is_asked);
         self.finish_turn(is_asked)
     }
 
     /// When [`handle`](Self::handle) wants to be called with [`Input::Timer`], beside [`permit_ends`](Self::permit_ends).
     pub fn next_deadline(&self) -> Option<Instant> {
         let waits = if let Daemon::Awaited(until) = self.daemon { Some(until) } else { None };
-        self.runner.next_deadline().into_iter().chain(waits).min()
+        self.runner.next_deadline().into_iter().chain(waits).chain(self.retry_at).min()
     }
 
     /// When it wants to be called unless the daemon has moved that on.
@@ -198,9 +208,10 @@ impl Guardian {
         let Some((permit, heritage)) = runs_on.zip(self.will.waits.as_ref()) else { return self.end_alone(now) };
         let until = if heritage.is_forced { now + self.resource().lease.max(RESTART_TIME) } else { FOR_EVER };
         self.daemon = Daemon::Awaited(until);
+        let fenced_after = timing::fenced_after(self.resource(), Role::Primary).unwrap_or(Duration::MAX);
         self.event(match self.will.kept {
             Some((kept, of)) => Event::LeftRunning { kept, of },
-            None => Event::AwaitsDaemon { span: until.min(permit.until).since(now) },
+            None => Event::AwaitsDaemon { span: until.min(permit.until).since(now).min(fenced_after) },
         });
     }
 
@@ -209,6 +220,18 @@ impl Guardian {
         let Daemon::Awaited(until) = self.daemon else { return };
         if is_dismissed || now >= until || self.runner.expired(now).is_some() {
             self.end_alone(now);
+        }
+    }
+
+    /// After the last try the daemon has another guardian go on. One that hangs does not.
+    fn try_on(&mut self, now: Instant, is_asked: bool) {
+        let has_given_up = self.will.state == State::Failed && !self.runner.is_open() && !self.runner.is_ending();
+        let at = self.retry_at.filter(|_| !is_asked).unwrap_or(now + self.retry_pause);
+        self.retry_at = (has_given_up && !self.leaves).then_some(at);
+        if self.retry_at.take_if(|at| now >= *at).is_some() {
+            self.retry_pause = self.retry_pause.saturating_mul(2);
+            self.runner.close(now, "stop has failed, and the main daemon says nothing".into());
+            self.take_steps(Vec::new());
         }
     }
 

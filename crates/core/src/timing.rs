@@ -6,6 +6,7 @@ use crate::config::Resource;
 use crate::lease::{Budget, Terms, with_drift};
 use crate::pair::{head_start, is_fenced_pair, lease_with_fencing};
 use crate::time::Duration;
+use crate::types::Role;
 
 /// A renewal may be late by this part of a heartbeat, on a machine that has other things to do.
 const PATIENCE_PARTS: u32 = 16;
@@ -55,6 +56,13 @@ pub fn takeover(resource: &Resource) -> Duration {
         return with_drift(resource.lease) + head_start(resource);
     }
     silence_limit(resource).max(votes_free(resource))
+}
+
+/// Of two hosts with a fence script: the shortest time from the end of a daemon in this role until the other host has its host turned off. That is much less
+/// than their lease, which outlasts the fence script.
+pub fn fenced_after(resource: &Resource, role: Role) -> Option<Duration> {
+    let since_heard = if role == Role::Primary { takeover(resource) } else { resource.lease };
+    is_fenced_pair(resource).then(|| since_heard.saturating_sub(resource.heartbeat_interval))
 }
 
 /// How long a primary may have its turn to start: after that others begin, whatever its `start` does.

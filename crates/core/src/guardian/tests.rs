@@ -292,3 +292,26 @@ fn it_does_not_begin_where_nothing_is_left_to_stop_or_another_script_has_left_so
     assert_eq!(charge.why_not_begin(Some(other.clone())), Some(Parting::Found(other)));
     assert_eq!(Charge { only_stops: true, ..charge }.why_not_begin(None), Some(Parting::Done));
 }
+
+#[test]
+fn a_stop_that_has_failed_three_times_is_tried_on_while_the_daemon_hangs() {
+    let mut bench = Bench::new(waits());
+    bench.stops_after(s(3));
+    for pause in [s(1), s(1), s(4), s(1), s(1), s(8)] {
+        bench.ends(Hook::Stop, 1);
+        bench.ends(Hook::Status, 0);
+        bench.log.clear();
+        bench.stops_after(pause);
+    }
+    bench.ends(Hook::Stop, 0);
+    assert!(bench.guardian.has_stopped() && bench.guardian.next_deadline().is_none());
+}
+
+#[test]
+fn of_two_hosts_the_time_for_the_next_daemon_ends_when_the_other_one_fences() {
+    let mut charge = charge(Some(permit(s(63))), waits());
+    let resource = &mut charge.resource;
+    (resource.nodes, resource.fence) = (vec!["a".into(), "b".into()], Some("/off".into()));
+    let span = timing::takeover(resource) - resource.heartbeat_interval;
+    assert!(span < s(15) && Bench::of(charge).alone().has_told(Event::AwaitsDaemon { span }));
+}
