@@ -149,7 +149,8 @@ fn start(args: &DaemonArgs, readiness: Option<Readiness>) -> Result<(), StartErr
     let pidfile = Rc::new(RefCell::new(acquire_pidfile(&args.pidfile, longest_end(&config))?));
     let statedir_wanted = args.statedir.is_none().then(|| config.statedir.clone());
     let (store, found) = open_store(args, &mut config)?;
-    let trail = Trail::follow(pidfile.borrow().path(), store.directory(), &config.control);
+    let acquire = |earlier: &Path| acquire_pidfile(earlier, longest_end(&config)).ok();
+    let trail = Trail::follow(pidfile.borrow().path(), store.directory(), &config.control, acquire);
     let peers = if args.legacy_peers { PeerProtocol::Legacy } else { PeerProtocol::Lease };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let run = async {

@@ -20,13 +20,18 @@ pub(super) struct Trail {
 
 impl Trail {
     /// Follows that of the daemon before, and leaves its own. To be called while pidfile and state directory are locked.
-    pub(super) fn follow(pidfile: &Path, statedir: &Path, control: &str) -> Self {
+    pub(super) fn follow(
+        pidfile: &Path,
+        statedir: &Path,
+        control: &str,
+        acquire: impl FnOnce(&Path) -> Option<Pidfile>,
+    ) -> Self {
         let path = statedir.join("workers");
         // A copy of the directory is another daemon's.
         let title = format!("{}\n", statedir.canonicalize().unwrap_or_default().display());
         let noted = note::read(&path).and_then(|(text, _)| text.strip_prefix(&title).map(PathBuf::from));
         let earlier = noted.as_deref().filter(|noted| *noted != pidfile && is_in_use(noted));
-        let earlier = earlier.and_then(|earlier| Pidfile::acquire(earlier).ok());
+        let earlier = earlier.and_then(acquire);
         let workers = earlier.as_ref().map_or(pidfile, Pidfile::path).to_owned();
         if noted.as_ref() != Some(&workers)
             && let Err(error) = note::write(&path, &format!("{title}{}", workers.display()))
