@@ -96,7 +96,7 @@ struct Reserved {
 }
 
 impl Vote {
-    /// After a routineart it must bind at least as long as it does now: for longer than its hold, when an earlier promise to the same node was
+    /// After a restart it must bind at least as long as it does now: for longer than its hold, when an earlier promise to the same node was
     /// a longer one. The `highest` epoch must be known again: where others have voted for a later one, what is left of this vote is its hold.
     fn record(&self, now: Instant, highest: u64, voters: &Voters) -> Record {
         let left = self.until.since(now);

@@ -10,6 +10,7 @@ use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
+use crate::event::RoleReason;
 use crate::pause::TimeOfDay;
 use crate::supervisor::Supervisor;
 use crate::supervisor::peers::Word;
@@ -114,7 +115,12 @@ pub(crate) fn explain(
     why.splice(..0, failed.iter().map(|failed| format!("It cannot be started {failed}.")));
     why.extend(supervisor.role_since().map(|(since, reason)| {
         let time = TimeOfDay(unix_now_s.saturating_sub(now.since(*since).as_secs()));
-        format!("{} became {} at {time}: {reason}.", subject.me(), supervisor.role())
+        match reason {
+            RoleReason::RunsOn => {
+                format!("hastmon on {} was started again at {time}, and the resource has run on.", subject.me())
+            }
+            _ => format!("{} became {} at {time}: {reason}.", subject.me(), supervisor.role()),
+        }
     }));
     let worker_is = supervisor.worker_is(now).filter(|_| !supervisor.is_left_running());
     why.extend(worker_is.map(|what| format!("On {}: {what}.", subject.me())));

@@ -52,6 +52,8 @@ struct Forker {
     turn: Mutex<()>,
     /// It has ended, or must.
     is_lost: Cell<bool>,
+    /// Its end is no fault.
+    is_dismissed: Cell<bool>,
     kill: Notify,
 }
 
@@ -84,6 +86,7 @@ impl Forks {
         {
             // One that does not read is dead or hangs, and starts nothing.
             let _ = forker.channel.try_send(&ToForker::Farewell);
+            forker.is_dismissed.set(true);
         }
     }
 
@@ -133,7 +136,13 @@ impl Forks {
         // With one heap for all threads, one that is realtime would wait for those that are not.
         let sparing = heap::sparing().filter(|_| !self.realtime);
         let (process, channel) = start_self(&self.starter, TITLE, &self.arguments, sparing).await?;
-        let new = Rc::new(Forker { channel, turn: Mutex::new(()), is_lost: Cell::new(false), kill: Notify::new() });
+        let new = Rc::new(Forker {
+            channel,
+            turn: Mutex::new(()),
+            is_lost: Cell::new(false),
+            is_dismissed: Cell::new(false),
+            kill: Notify::new(),
+        });
         tokio::task::spawn_local(Rc::clone(&new).reap(process));
         *forker = Some(Rc::clone(&new));
         Ok(new)
@@ -154,6 +163,7 @@ impl Forker {
         };
         self.is_lost.set(true);
         match ended {
+            Ok(()) if self.is_dismissed.get() => {}
             Ok(()) => log::warn!("the process that starts workers has ended; the next start begins another one"),
             Err(error) => log::error!("the process that starts workers: {error}"),
         }

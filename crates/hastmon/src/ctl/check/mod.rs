@@ -330,9 +330,12 @@ fn write_consequences(text: &mut String, name: &str, found: &Consequences, now: 
         // Of two nodes the other one has to be turned off first.
         let limit = if nodes == 2 { " and what the fence script takes" } else { " at most" };
         row("power loss: started elsewhere after", seconds(found.takeover, limit))?;
-        let killed = seconds(found.after_killed_daemon, " at most (unless it is started again)");
+        let killed = seconds(found.after_killed_daemon, &format!("{limit} (unless it is started again)"));
         row("killed daemon: started elsewhere after", killed)?;
-        row("longest interruption", seconds(found.longest_interruption, " (with a start that takes all of its time)"))?;
+        let fence = if nodes == 2 { limit } else { "" };
+        let longest =
+            seconds(found.longest_interruption, &format!("{fence} (with a start that takes all of its time)"));
+        row("longest interruption", longest)?;
     }
     let may_fail = if found.may_fail == 0 { "none".to_string() } else { format!("any {}", found.may_fail) };
     // Of two nodes the one that is left has the other one turned off, and needs no vote of it.
