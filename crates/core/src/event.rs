@@ -611,7 +611,7 @@ pub enum Event {
         span: Duration,
     },
     /// The main daemon was killed for its silence.
-    #[error("hastmon has hung while its leases ran out, and was killed so that the next one renews them")]
+    #[error("hastmon has hung, and was killed so that the next one goes on with its leases and votes")]
     DaemonHung,
     /// A daemon that starts finds a resource running that is not in its file.
     #[error("the file has it no more since hastmon was started again: stopping it")]

@@ -2,8 +2,7 @@
 //! started, which is a good part of what a worker takes. It does what the main daemon asks, one thing after the other, and decides nothing.
 //!
 //! It has one thread at a fork, and a worker has nothing from it but what `guardian::prepare` leaves. When the main daemon is gone it
-//! ends. Where no service manager does so, it starts a daemon that has died once more before. It kills a daemon that hangs while leases run out
-//! (`daemon/pulse.rs`).
+//! ends. Where no service manager does so, it starts a daemon that has died once more before. It kills a daemon that hangs (`daemon/pulse.rs`).
 
 use std::ffi::OsString;
 use std::io;

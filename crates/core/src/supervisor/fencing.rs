@@ -19,6 +19,11 @@ impl Supervisor {
         self.peers.fence.deadline(&self.settings).filter(|_| !self.is_legacy() && self.peers.voter().is_some())
     }
 
+    /// How soon the other one of two hosts could have this one turned off, if its daemon fell silent now.
+    pub fn fenced_after(&self) -> Option<Duration> {
+        crate::timing::fenced_after(&self.settings, self.role).filter(|_| !self.is_paused() && !self.is_legacy())
+    }
+
     /// This node takes over as soon as it can, or has.
     fn may_fence(&self, now: Instant) -> bool {
         let is_free = !self.leaving && !self.is_paused() && self.settings.fence.is_some();

@@ -195,7 +195,7 @@ impl Shell {
         let mut stopping = false;
         while !ended {
             self.manager.live(clock::now(), || headline(daemon.resources()));
-            self.workers.show_life(stopping);
+            self.workers.show_life(&daemon, stopping);
             let input = tokio::select! {
                 _ = signals.terminate.recv() => stop(&mut stopping),
                 _ = signals.interrupt.recv() => stop(&mut stopping),

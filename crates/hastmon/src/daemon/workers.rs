@@ -11,7 +11,7 @@ use std::rc::Rc;
 
 use hashbrown::HashMap;
 use hastmon_core::config::{Config, Resource};
-use hastmon_core::daemon::{PeerProtocol, WorkerId};
+use hastmon_core::daemon::{Daemon, PeerProtocol, WorkerId};
 use hastmon_core::event::Event;
 use hastmon_core::guardian::{Brief, Charge};
 use hastmon_core::lease::FOR_EVER;
@@ -122,15 +122,18 @@ impl Workers {
 
     /// When [`show_life`](Self::show_life) is to be called.
     pub(super) fn sign_due(&self) -> Option<Instant> {
-        self.pulse.due.filter(|_| self.forks.is_followed)
+        self.forks.is_followed.then_some(self.pulse.due)
     }
 
     /// Tells the forker that the loop turns, if that is due. No other daemon is to follow one that `is_stopping`.
-    pub(super) fn show_life(&mut self, is_stopping: bool) {
-        self.is_stopping = is_stopping;
+    pub(super) fn show_life(&mut self, daemon: &Daemon, is_stopping: bool) {
+        if std::mem::replace(&mut self.is_stopping, is_stopping) != is_stopping {
+            self.pulse.hasten();
+        }
         if self.sign_due().is_some_and(|due| clock::now() >= due) {
-            let permits = self.running.values().filter_map(Handle::at_stake).filter(|_| !is_stopping);
-            let next = self.pulse.beat(clock::now(), permits);
+            let (now, permits) = (clock::now(), self.running.values().filter_map(Handle::at_stake));
+            let fenced = daemon.resources().iter().filter_map(|resource| Some(now + resource.fenced_after()?));
+            let next = Some(self.pulse.beat(now, permits.chain(fenced))).filter(|_| !is_stopping);
             if !self.forks.show_life(next) {
                 self.pulse.hasten();
             }
@@ -271,7 +274,7 @@ impl Workers {
             handle.line.tell(ToWorker::Deadline(until), None);
         }
         handle.until = handle.until.map(|known| known.max(until));
-        self.pulse.hasten();
+        self.pulse.note_renewal(until);
     }
 
     /// Gives a worker copies of the connections to a secondary. For one that is stuck no descriptors pile up.

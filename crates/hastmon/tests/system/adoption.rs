@@ -73,6 +73,7 @@ fn the_same_worker_goes_on_after_a_caller_that_said_nothing_and_ends_in_order() 
     drop(caller);
     lab.start("a");
     assert_goes_on(&lab, worker);
+    assert!(!lab.ctl("a", &["explain", "res"]).stdout.contains("became primary"));
     assert_eq!((door(&lab.node_dir("a")), lab.stop("a"), lab.running("a")), (None, 0, 0));
     wait_for("all of it has ended", || lab.everything("a").is_empty());
 }
@@ -160,6 +161,39 @@ fn a_daemon_that_hangs_is_replaced_before_its_lease_ends() {
     daemon_after(&lab, Some(first));
     assert_goes_on(&lab, worker);
     assert_eq!(lab.ctl_history("a", &[]).matches("hastmon has hung").count(), 1);
+}
+
+#[test]
+fn a_standby_that_hangs_is_replaced_and_takes_over_again() {
+    let lab = in_background(plan());
+    assert_eq!(lab.ctl("a", &["switchover", "res", "b"]).code, 0);
+    let first = daemon_after(&lab, None);
+    pause(BEYOND_LEASE);
+    process::freeze(first);
+    stays(Duration::from_secs(6), "nothing is saved by haste", || process::alive(first));
+    daemon_after(&lab, Some(first));
+    lab.wait_status("a", "secondary", "stopped");
+    lab.power_off("b");
+    lab.wait_status("a", "primary", "run");
+}
+
+#[test]
+fn of_two_hosts_a_daemon_that_hangs_is_replaced_before_its_host_is_turned_off() {
+    for (role, other, primary) in [("primary", "secondary", "a"), ("secondary", "primary", "b")] {
+        let lab = Plan::new(&["a", "b"]).lease().loopback();
+        lab.fence_by("exit 1", "");
+        lab.start("b");
+        assert_eq!(run(&mut lab.daemon_command("a", &[])).code, 0);
+        lab.role("a", role);
+        lab.role("b", other);
+        lab.wait_status(primary, "primary", "run");
+        pause(BEYOND_LEASE);
+        let first = daemon_after(&lab, None);
+        process::freeze(first);
+        daemon_after(&lab, Some(first));
+        stays(BEYOND_LEASE, "it runs on", || lab.running(primary) == 1);
+        assert_eq!(lab.count("b", "fence res a"), 0, "as {role}");
+    }
 }
 
 #[test]
