@@ -336,8 +336,8 @@ impl Fence {
 
     /// Whom this node misses, for those who ask.
     pub(crate) fn missed(&self, now: Instant, settings: &Resource) -> Vec<Missed> {
-        let missed = self.others.iter().filter(|(node, _)| self.is_silent(now, settings, node));
-        let missed = missed.filter_map(|(node, other)| Some((node, other.epoch?)));
+        let voted = self.others.iter().filter_map(|(node, other)| Some((node, other.epoch?)));
+        let missed = voted.filter(|(node, _)| self.is_silent(now, settings, node));
         let is_fenced = |node: &String| self.jobs.get(node).is_some_and(|job| job.stage == Stage::UnderWay);
         missed.map(|(node, epoch)| Missed { node: node.clone(), epoch, is_fenced: is_fenced(node) }).collect()
     }

@@ -33,7 +33,7 @@ const MAX_OPEN: usize = 16;
 /// Calls that are started before those are looked for that have ended.
 const AT_ONCE: usize = 16;
 /// After so many more are on their way, and so many ends are told together: to wake the main daemon costs more than what it does with them.
-const MAX_GATHERED: usize = 4 * AT_ONCE;
+const MAX_GATHERED: usize = 8 * AT_ONCE;
 
 /// After a call has begun or ended it looks so soon whether another one has ended: to be told of each by a signal costs more than what is then done.
 const LOOK_FIRST: Duration = Duration::from_millis(2);

@@ -17,6 +17,7 @@ use crate::event::Event;
 use crate::failures::{said_by_parts, why_not_ready};
 use crate::hooks::{Exit, Hook, Outcome};
 use crate::lateness::{Lateness, is_notable};
+use crate::lease::FOR_EVER;
 use crate::lease::rules::{Rule, is_off};
 use crate::pair::is_fenced_pair;
 use crate::routine::{FIRST_CALL_BEATS, Routine};
@@ -26,7 +27,8 @@ use crate::types::{Role, State};
 use crate::wire::bundle::Echo;
 
 /// Heartbeats with a call of `status` are spread over so many moments of the interval, and the others are all at one: few and large messages.
-const GROUPS: u64 = 16;
+/// Each moment wakes the daemon several times. With fewer, the last of a thousand scripts would wait for a notable part of a heartbeat.
+const GROUPS: u64 = 8;
 
 /// A guardian is asked for a sign of life after this time. It is asked at once when it is needed.
 const SIGN_TIME: Duration = Duration::from_secs(20);
@@ -49,8 +51,8 @@ const MAX_ROUNDS: usize = 4;
 pub(super) struct Calm {
     routine: Routine,
     places: Vec<Place>,
-    /// Counts the heartbeats.
-    beat: u32,
+    /// Heartbeats that may still pass without a word.
+    rests: u32,
     /// Nodes that have not voted in this heartbeat, and those that are lost.
     changed: usize,
     pub(super) lost: usize,
@@ -109,7 +111,7 @@ impl Supervisor {
         self.latest.calm = Some(Box::new(Calm {
             routine,
             places,
-            beat: 0,
+            rests: 0,
 
             changed: 0,
             lost: 0,
@@ -127,10 +129,11 @@ impl Supervisor {
         Some(self.lease_until? - (self.settings.heartbeat_interval / 2).max(self.settings.lease / 6))
     }
 
-    /// When the calm ends by itself.
+    /// When the calm ends by itself. A lease that is not late before the next heartbeat is looked at then.
     pub(super) fn calm_ends(&self) -> Option<Instant> {
         let turn = self.latest.tenure.as_ref()?.base.ward.chores_at;
-        [self.latest.calm.as_ref()?.routine.ends, self.lease_is_late_at(), turn].into_iter().flatten().min()
+        let routine = &self.latest.calm.as_ref()?.routine;
+        [routine.ends, self.lease_is_late_at().filter(|at| *at <= routine.due), turn].into_iter().flatten().min()
     }
 
     /// Ends the calm, if it is calm. `said`: by `status`, which is news.
@@ -180,12 +183,12 @@ impl Supervisor {
 
     /// The heartbeat that was planned for `due`. Says whether more has changed than that what is expected may come later.
     pub(crate) fn repeat(&mut self, cx: &mut Context<'_>, id: WorkerId, due: Instant) -> bool {
+        let late_at = self.lease_is_late_at().unwrap_or(FOR_EVER);
         let Some(calm) = self.latest.calm.as_deref_mut().filter(|calm| calm.routine.due == due) else { return false };
         let Some(tenure) = &mut self.latest.tenure else { return false };
         let (now, heartbeat) = (cx.now, self.settings.heartbeat_interval);
         let has_own_vote = |held: &crate::routine::Held| self.peers.vote_again(now, &self.settings, &held.ask);
-        let is_over = self.lease_until.is_some_and(|until| now >= until);
-        if is_over
+        if now >= late_at
             || calm.is_stuck(cx, heartbeat, &mut tenure.base.lateness)
             || !calm.routine.lease.as_ref().is_none_or(has_own_vote)
         {
@@ -194,10 +197,13 @@ impl Supervisor {
         }
         calm.routine.due = next_beat(due, now, heartbeat);
 
-        if calm.beat.is_multiple_of(calm.routine.beats) {
+        // Those that rest speak at the same heartbeats, in one message.
+        let is_in_step = (due.as_nanos() / interval(heartbeat)).is_multiple_of(calm.routine.beats.into());
+        if calm.rests == 0 || is_in_step {
             calm.say_again(cx, id);
+            calm.rests = calm.routine.beats;
         }
-        calm.beat = calm.beat.wrapping_add(1);
+        calm.rests -= 1;
         let beat = self.latest.calm_beat.unwrap_or_default().wrapping_add(1);
         (self.latest.calm_beat, calm.changed) = (Some(beat), 0);
         if calm.routine.status.is_some() && calm.check.is_none() && beat.is_multiple_of(calm.routine.status_beats) {
@@ -208,7 +214,7 @@ impl Supervisor {
 
         cx.common.routines.plan(calm.routine.due, id);
         if !beat.is_multiple_of(calm.sign_beats) {
-            return false;
+            return late_at <= calm.routine.due;
         }
         calm.until.into_iter().for_each(|until| tenure.carried_on(now, until));
         cx.out.extend(tenure.base.ward.ask(now).map(|brief| Action::Brief(id, brief)));
@@ -314,9 +320,13 @@ impl Calm {
     }
 }
 
+fn interval(heartbeat: Duration) -> u64 {
+    u64::try_from(heartbeat.as_nanos()).unwrap_or(u64::MAX).max(1)
+}
+
 /// The last heartbeat of a group that is not after `due`.
 fn in_step(due: Instant, heartbeat: Duration, group: u64) -> Instant {
-    let interval = u64::try_from(heartbeat.as_nanos()).unwrap_or(u64::MAX).max(1);
+    let interval = interval(heartbeat);
     due - Duration::from_nanos(due.as_nanos().wrapping_add(interval / GROUPS * group) % interval)
 }
 

@@ -14,6 +14,7 @@ use hastmon_core::time::Instant;
 use tokio::sync::mpsc;
 
 use super::News;
+use super::metrics::Tally;
 use crate::checker::{Ended, TITLE, ToChecker};
 use crate::ipc::{Manner, start_self};
 use crate::os::clock;
@@ -42,9 +43,9 @@ pub(super) struct Checks {
     /// What this turn of the loop asks for.
     asked: Vec<ToChecker>,
     /// The calls that are under way.
-    running: HashMap<u64, Arc<Probe>>,
+    running: HashMap<u64, Tally>,
     /// The probes that the checker knows, by their addresses: each is sent once, and not at each heartbeat.
-    known: HashMap<usize, Arc<Probe>>,
+    known: HashMap<usize, (Arc<Probe>, Tally)>,
     /// When they are so many, those are forgotten that nobody uses any more.
     sweep_at: usize,
 }
@@ -73,20 +74,22 @@ impl Checks {
     }
 
     /// The script is to be called.
-    pub(super) fn call(&mut self, id: u64, probe: Arc<Probe>) {
+    pub(super) fn call(&mut self, id: u64, probe: &Arc<Probe>, tally_of: impl FnOnce(&str) -> Tally) {
         if self.checker.as_ref().is_none_or(mpsc::Sender::is_closed) {
             self.start();
         }
-        let number = Arc::as_ptr(&probe).addr();
-        if self.known.insert(number, Arc::clone(&probe)).is_none() {
-            self.asked.push(ToChecker::Know(number, Some(Arc::clone(&probe))));
-        }
+        let number = Arc::as_ptr(probe).addr();
+        let (_, tally) = self.known.entry(number).or_insert_with(|| {
+            self.asked.push(ToChecker::Know(number, Some(Arc::clone(probe))));
+            (Arc::clone(probe), tally_of(&probe.resource))
+        });
+        self.running.insert(id, Rc::clone(tally));
         if self.known.len() >= self.sweep_at {
-            let unused = self.known.extract_if(|_, probe| Arc::strong_count(probe) == 1);
+            let unused = self.known.extract_if(|_, (probe, _)| Arc::strong_count(probe) == 1);
             self.asked.extend(unused.map(|(number, _)| ToChecker::Know(number, None)));
             self.sweep_at = 2 * self.known.len();
         }
-        self.running.insert(id, probe);
+
         self.asked.push(ToChecker::Call(id, number));
     }
 
@@ -95,9 +98,11 @@ impl Checks {
         self.asked.push(ToChecker::End(id));
     }
 
-    /// A call has ended; which it was.
-    pub(super) fn ended(&mut self, id: u64) -> Option<Arc<Probe>> {
-        self.running.remove(&id)
+    /// Counts a call. One that was ended, or never began, says nothing of how long the script takes.
+    pub(super) fn ended(&mut self, Checked { id, exit, took, .. }: &Checked) {
+        if let (Some(tally), Exit::Code(_)) = (self.running.remove(id), exit) {
+            tally.borrow_mut().add(*took);
+        }
     }
 
     /// Passes on what was asked for; what cannot be done comes back.

@@ -12,7 +12,7 @@ use hastmon_core::types::State;
 use tokio::sync::mpsc;
 
 use super::News;
-use super::metrics::Metrics;
+use super::metrics::{Metrics, Tally};
 use super::notify::Notifier;
 use crate::guardian::alone;
 use crate::history::Record;
@@ -117,9 +117,9 @@ impl Events {
         Record::new(clock::unix_time_ms(at), self.seq, &daemon.config().node, resource, epoch, event)
     }
 
-    /// A call of `status` that said what the one before said.
-    pub(super) fn note_status(&mut self, resource: &str, took: Duration) {
-        self.metrics.note_status(resource, took);
+    /// Where calls of `status` are counted that say what the one before said.
+    pub(super) fn of_status(&mut self, resource: &str) -> Tally {
+        self.metrics.of_status(resource)
     }
 
     /// All that is measured, as a collector reads it.

@@ -28,10 +28,10 @@ use std::os::fd::OwnedFd;
 use std::rc::Rc;
 
 use hastmon_core::config::Config;
-use hastmon_core::daemon::{Action, Checked, Daemon, Input, PeerProtocol, WorkerId};
+use hastmon_core::daemon::{Action, Daemon, Input, PeerProtocol, WorkerId};
 use hastmon_core::event::Event;
 use hastmon_core::guardian::Account;
-use hastmon_core::hooks::Exit;
+
 use hastmon_core::lease::FOR_EVER;
 use hastmon_core::roles::Roles;
 use hastmon_core::succession::Found;
@@ -296,13 +296,7 @@ impl Shell {
                         self.workers.forget(*id);
                         self.originals.forget(*id);
                     }
-                    Input::Checked(checked) => {
-                        for Checked { id, exit, took, .. } in checked {
-                            // One that was ended, or never began, says nothing of how long the script takes.
-                            let probe = self.checks.ended(*id).filter(|_| matches!(exit, Exit::Code(_)));
-                            probe.into_iter().for_each(|probe| self.events.note_status(&probe.resource, *took));
-                        }
-                    }
+                    Input::Checked(all) => all.iter().for_each(|checked| self.checks.ended(checked)),
                     // The next one has heard nothing yet.
                     Input::HardwareWatchdog(_) => self.workers.set_feeder(self.feeder.socket()),
                     _ => {}
@@ -420,8 +414,8 @@ impl Shell {
                     self.links.say(id, message).into_iter().for_each(|lost| self.tell_self(lost))
                 }
                 Action::CloseLink(id) => self.links.close(id),
-                Action::CountStatus(resource, took) => self.events.note_status(&resource, took),
-                Action::Check(id, probe) => self.checks.call(id, probe),
+                Action::CountStatus(resource, took) => self.events.of_status(&resource).borrow_mut().add(took),
+                Action::Check(id, probe) => self.checks.call(id, &probe, |resource| self.events.of_status(resource)),
                 Action::EndCheck(id) => self.checks.end(id),
                 Action::Serve { worker, link, from, asks, answers, resuid } => {
                     let both = self.callers.hand_over(asks, answers);
@@ -458,6 +452,7 @@ impl Shell {
             }
         }
         self.checks.send();
+        self.votes.look();
         false
     }
 }

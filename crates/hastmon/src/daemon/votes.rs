@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hastmon_core::daemon::Input;
-use hastmon_core::lease::record::NotFound;
+use hastmon_core::lease::record::{NotFound, Record};
 use tokio::sync::{Semaphore, mpsc};
 
 use super::News;
@@ -13,7 +13,7 @@ use crate::os::thread;
 use crate::store::writer::{Job, What, Writer, Written};
 use crate::store::{Store, StoreError};
 
-/// Records that are looked for at once, each in a thread of its own. More of them read no faster, and a disk that hangs holds so many at most.
+/// Threads that look for records. More of them read no faster, and a disk that hangs holds so many at most.
 const LOOKS_AT_ONCE: usize = 8;
 
 /// So often is looked whether there is room for votes: a disk does not fill within moments, and somebody should know before the next failover.
@@ -28,6 +28,8 @@ pub(super) struct Votes {
     store: Arc<Store>,
     writer: Writer,
     looks: Arc<Semaphore>,
+    /// The records that this turn of the loop asks for.
+    wanted: Vec<String>,
 }
 
 impl Votes {
@@ -36,25 +38,30 @@ impl Votes {
         let (writer, written) = Writer::start(&store)?;
         tokio::task::spawn_local(tell(written, news.clone()));
         tokio::task::spawn_local(watch_room(Arc::clone(&store), news.clone()));
-        Ok(Self { news, store, writer, looks: Arc::new(Semaphore::new(LOOKS_AT_ONCE)) })
+        Ok(Self { news, store, writer, looks: Arc::new(Semaphore::new(LOOKS_AT_ONCE)), wanted: Vec::new() })
     }
 
-    /// Looks for the record of a resource.
-    pub(super) fn find(&self, resource: String) {
-        let (store, news, looks) = (Arc::clone(&self.store), self.news.clone(), Arc::clone(&self.looks));
-        tokio::task::spawn_local(async move {
-            let name = resource.clone();
-            let turn = looks.acquire_owned().await;
-            let found = match thread::run("votes", move || store.read(&name)).await {
-                Ok(found) => found.map_err(|error| match error {
-                    StoreError::Damaged { .. } => NotFound::Damaged(error.to_string()),
-                    error => NotFound::Unreadable(error.to_string()),
-                }),
-                Err(error) => Err(NotFound::Unreadable(error.to_string())),
-            };
-            drop(turn);
-            let _ = news.send(News::Input(Input::RecordFound { resource, found })).await;
-        });
+    /// The record of a resource is to be looked for.
+    pub(super) fn find(&mut self, resource: String) {
+        self.wanted.push(resource);
+    }
+
+    /// Looks for them. A thread for each of a thousand would take longer than the reading, while the leases of others wait for the votes.
+    pub(super) fn look(&mut self) {
+        let wanted = std::mem::take(&mut self.wanted);
+        for some in wanted.chunks(wanted.len().div_ceil(LOOKS_AT_ONCE).max(1)) {
+            let (store, news, looks) = (Arc::clone(&self.store), self.news.clone(), Arc::clone(&self.looks));
+            let (resources, names) = (some.to_vec(), some.to_vec());
+            tokio::task::spawn_local(async move {
+                let _turn = looks.acquire_owned().await;
+                let all = thread::run("votes", move || names.iter().map(|name| read(&store, name)).collect()).await;
+                let all =
+                    all.unwrap_or_else(|error| vec![Err(NotFound::Unreadable(error.to_string())); resources.len()]);
+                for (resource, found) in resources.into_iter().zip(all) {
+                    let _ = news.send(News::Input(Input::RecordFound { resource, found })).await;
+                }
+            });
+        }
     }
 
     /// Writes something. What is not even taken comes back at once.
@@ -64,6 +71,13 @@ impl Votes {
             tokio::task::spawn_local(async move { news.send(News::Input(input((job, Err(StoreError::Busy))))).await });
         }
     }
+}
+
+fn read(store: &Store, resource: &str) -> Result<Option<Record>, NotFound> {
+    store.read(resource).map_err(|error| match error {
+        StoreError::Damaged { .. } => NotFound::Damaged(error.to_string()),
+        error => NotFound::Unreadable(error.to_string()),
+    })
 }
 
 /// Looks again and again whether a vote could be written: a node whose disk is full would find out when its vote is needed. Tells what has changed.

@@ -4,7 +4,9 @@
 pub(in crate::daemon) mod http;
 mod text;
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::rc::Rc;
 use std::time::Duration;
 
 use hashbrown::HashMap;
@@ -41,34 +43,24 @@ pub(super) struct Metrics {
 struct OfResource {
     takeovers: u64,
     complaints: u64,
-    /// Apart from the others: it is added to at each heartbeat.
-    status: Durations,
-    /// Boxed: a map sets room aside for many.
-    hooks: BTreeMap<&'static str, Box<Durations>>,
+    hooks: BTreeMap<&'static str, Tally>,
 }
 
-#[derive(Debug, Default)]
-struct Durations {
+/// The calls of one hook of one resource. Whoever adds to it at each heartbeat keeps it, and need not look it up by name.
+pub(super) type Tally = Rc<RefCell<Durations>>;
+
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Durations {
     counts: [u64; BOUNDS.len() + 1],
     sum: Duration,
     failures: u64,
 }
 
 impl Durations {
-    fn add(&mut self, took: Duration) {
+    pub(super) fn add(&mut self, took: Duration) {
         let at = BOUNDS_US.iter().position(|bound| took.as_micros() <= *bound).unwrap_or(BOUNDS.len());
         self.counts.iter_mut().skip(at).take(1).for_each(|count| *count += 1);
         self.sum = self.sum.saturating_add(took);
-    }
-}
-
-impl OfResource {
-    fn hook(&mut self, hook: Hook) -> &mut Durations {
-        if hook == Hook::Status { &mut self.status } else { self.hooks.entry(hook.name()).or_default() }
-    }
-
-    fn durations(&self, hook: &str) -> Option<&Durations> {
-        if hook == Hook::Status.name() { Some(&self.status) } else { self.hooks.get(hook).map(Box::as_ref) }
     }
 }
 
@@ -98,7 +90,7 @@ impl Metrics {
             Event::RoleChanged { new: Role::Primary, reason, .. } if reason.is_takeover() => of.takeovers += count,
             Event::ComplaintHeard { .. } | Event::Complaining { .. } => of.complaints += count,
             Event::HookEnded { hook, outcome, took, .. } => {
-                let durations = of.hook(*hook);
+                let mut durations = of.hooks.entry(hook.name()).or_default().borrow_mut();
                 durations.add(*took);
                 durations.failures += u64::from(!outcome.is_expected(*hook));
             }
@@ -106,9 +98,9 @@ impl Metrics {
         }
     }
 
-    /// A call of `status` that said what the one before said.
-    pub(super) fn note_status(&mut self, resource: &str, took: Duration) {
-        self.of(resource).status.add(took);
+    /// For calls of `status` that say what the one before said.
+    pub(super) fn of_status(&mut self, resource: &str) -> Tally {
+        Rc::clone(self.of(resource).hooks.entry(Hook::Status.name()).or_default())
     }
 
     fn of(&mut self, resource: &str) -> &mut OfResource {
@@ -167,9 +159,8 @@ impl Metrics {
 
     /// Of each resource and each hook from the start on: what appears with its first failure has not risen, and raises no alert.
     fn hooks(&self, text: &mut Text, daemon: &Daemon) {
-        let none = Durations::default();
         let of = |resource: &str, hook: &str| {
-            self.resources.get(resource).and_then(|of| of.durations(hook)).unwrap_or(&none)
+            self.resources.get(resource).and_then(|of| Some(*of.hooks.get(hook)?.borrow())).unwrap_or_default()
         };
         let all = || {
             let names = daemon.resources().iter().map(|supervisor| supervisor.settings().name.as_str());
@@ -344,7 +335,7 @@ mod tests {
         metrics.note(Some("web"), &ended(Hook::Start, 1, 70));
         metrics.note(Some("web"), &ended(Hook::Start, 0, 600_000));
         metrics.note(Some("web"), &ended(Hook::Status, 1, 5));
-        [6, 4].into_iter().for_each(|ms| metrics.note_status("web", Duration::from_millis(ms)));
+        [6, 4].into_iter().for_each(|ms| metrics.of_status("web").borrow_mut().add(Duration::from_millis(ms)));
         let text = shown(&metrics);
         for line in [
             "hastmon_hook_duration_seconds_bucket{resource=\"web\",hook=\"start\",le=\"0.05\"} 0",
