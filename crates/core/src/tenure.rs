@@ -81,8 +81,8 @@ pub struct Tenure {
     /// The original whose failure has made this node primary.
     replaces: Option<Address>,
     handover: Option<Handover>,
-    /// One that is asked for: to this node, or to the best one.
-    early_handover: Option<Option<String>>,
+    /// One that was asked for then: to this node, or to the best one.
+    early_handover: Option<(Instant, Option<String>)>,
     /// This secondary is to ask the primary for the resource, as soon as it is ready for it.
     fetches_until: Option<Instant>,
     /// The end waits until then for calls that are under way.

@@ -15,6 +15,10 @@ impl Supervisor {
     /// An operator wants the resource on another node, or on this one; answered when it is there, or why it is not.
     pub(crate) fn switch_over(&mut self, cx: &mut Context<'_>, conn: ConnId, to: Option<String>) {
         let is_here = to.as_deref() == Some(self.peers.me());
+        if is_here && self.role == Role::Secondary && matches!(self.worker, Process::Pausing(_)) {
+            // The guardians of many standbys begin in turn, and the operator waits for this one.
+            self.start_worker(cx);
+        }
         match self.begin_switchover(cx.now, conn, is_here) {
             Ok(switchover) => {
                 self.switchover = Some(switchover);
@@ -71,7 +75,12 @@ impl Supervisor {
     pub(super) fn may_hand_over(&self, now: Instant) -> Result<(), String> {
         self.may_switch(now)?;
         match (self.role, &self.worker) {
-            (Role::Primary, Process::Running(_)) => standby::why_keep_lease(now, self).map_or(Ok(()), Err),
+            (Role::Primary, Process::Running(_)) => {
+                let is_new = now.since(self.latest.began) < self.settings.heartbeat_interval;
+                let is_early = is_new && self.members().is_some_and(|members| members.is_calling());
+                let advice = if is_early { ". The others are just being called: try again in a moment" } else { "" };
+                standby::why_keep_lease(now, self).map_or(Ok(()), |why| Err(why + advice))
+            }
             (Role::Primary, _) => Err("the worker is being started".to_string()),
             _ => {
                 let holder = self.peers.bound(now).map(|bound| bound.holder.to_string());

@@ -9,6 +9,7 @@ use super::base::EndMode;
 use super::farewell::Farewell;
 use super::{Duty, Tenure};
 use crate::time::{Duration, Instant};
+use crate::types::Role;
 
 /// A node that is asked whether it is there has so long to answer, or a heartbeat where that is longer: a busy machine takes its time.
 const LEAST_ANSWER_TIME: Duration = Duration::from_secs(1);
@@ -27,7 +28,9 @@ pub(super) struct Handover {
 impl Tenure {
     /// A primary hands the resource over to this node if that is ready, or to the best of those that are. A secondary has it handed over to itself.
     pub fn switch_over(&mut self, to: Option<String>) {
-        self.early_handover = Some(to);
+        self.early_handover = Some((self.now, to));
+        // One may be back since it was called last.
+        self.members.iter_mut().for_each(|members| members.call_missing(&mut self.base));
     }
 
     /// The operator wants the resource elsewhere.
@@ -51,14 +54,22 @@ impl Tenure {
         self.handover = Some(Handover { to, answers_by, knows_by: now + self.base.resource.status_timeout });
     }
 
-    /// A switchover waits for the first answers of a tenure that has just begun.
-    fn mind_early_hand_over(&mut self, now: Instant) {
-        let Some(members) = self.members.as_deref() else { return };
-        let is_ready = matches!(self.duty, Duty::Secondary(_)) || (members.holds(now) && members.hears_all());
-        let is_due = is_ready || now >= members.began() + LEAST_ANSWER_TIME;
-        if let Some(to) = self.early_handover.take_if(|_| is_due) {
-            self.obey_hand_over(now, to);
-        }
+    /// A switchover waits for the first answers of a tenure that has just begun, and for a call to the node that it needs.
+    fn hand_over_begins_at(&self) -> Option<Instant> {
+        let ((asked, to), members) = self.early_handover.as_ref().zip(self.members.as_deref())?;
+        let fetches = matches!(self.duty, Duty::Secondary(_));
+        let has_partner = members.answers().any(|(node, heard)| match to {
+            _ if fetches => heard.role == Role::Primary,
+            Some(to) => node == to,
+            None => heard.role == Role::Secondary,
+        });
+        Some(if !has_partner && members.is_calling() {
+            *asked + LEAST_ANSWER_TIME
+        } else if fetches || (members.holds(self.now) && members.hears_all()) {
+            *asked
+        } else {
+            members.began() + LEAST_ANSWER_TIME
+        })
     }
 
     /// An operator wants a switchover, from this node or to it.
@@ -76,9 +87,11 @@ impl Tenure {
 
     /// Until when the node has to answer that is to get the resource; or this one has to be ready for it.
     pub(super) fn hands_over_until(&self) -> Option<Instant> {
-        let early = self.members.as_deref().filter(|_| self.early_handover.is_some());
-        let early = early.map(|members| members.began() + LEAST_ANSWER_TIME);
-        self.handover.as_ref().map(|handover| handover.answers_by).or_else(|| self.ready_by()).or(early)
+        self.handover
+            .as_ref()
+            .map(|handover| handover.answers_by)
+            .or_else(|| self.ready_by())
+            .or_else(|| self.hand_over_begins_at())
     }
 
     /// A secondary is to get the resource: the primary hands it over.
@@ -107,7 +120,10 @@ impl Tenure {
 
     /// Nothing is stopped for a node that may be off: what it has said before is some heartbeats old.
     pub(super) fn mind_hand_over(&mut self, now: Instant) {
-        self.mind_early_hand_over(now);
+        let is_due = self.hand_over_begins_at().is_some_and(|at| now >= at);
+        if let Some((_, to)) = self.early_handover.take_if(|_| is_due) {
+            self.obey_hand_over(now, to);
+        }
         let answers_by = self.answers_by(now);
         let (Some(handover), Some(members)) = (&mut self.handover, &mut self.members) else { return };
         let to = &handover.to;

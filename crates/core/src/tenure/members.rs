@@ -258,6 +258,11 @@ impl Members {
         self.list.iter().any(|member| matches!(member.link, Link::Connecting(_)) && matters(member))
     }
 
+    /// Whether the first answer of any node may be on its way.
+    pub(crate) fn is_calling(&self) -> bool {
+        self.list.iter().any(|member| !matches!(member.link, Link::Down) && member.heard.is_none())
+    }
+
     /// Whether a node is in reach that runs the resource, or could.
     pub(crate) fn hears_a_runner(&self) -> bool {
         self.list.iter().any(|member| matches!(member.role(), Some(Role::Primary | Role::Secondary)))

@@ -9,13 +9,18 @@ use crate::hooks::Hook;
 use crate::testing::net::{A, B, C, Net, file};
 use crate::testing::{ms, s};
 use crate::wire::bundle::Bundle;
+use crate::wire::reply::SwitchoverReply;
 use crate::wire::request::Request;
 
 const MANY: usize = 100;
 
 /// All are calm; and their file.
 fn many() -> (Net, String) {
-    let names: Vec<_> = (0..MANY).map(|number| alloc::format!("r{number}")).collect();
+    calm(MANY)
+}
+
+fn calm(count: usize) -> (Net, String) {
+    let names: Vec<_> = (0..count).map(|number| alloc::format!("r{number}")).collect();
     let names: Vec<_> = names.iter().map(String::as_str).collect();
     let mut net = Net::calm(&names);
     net.wait(s(5));
@@ -127,4 +132,43 @@ fn a_death_that_the_guardian_has_seen_without_a_daemon_waits_for_no_turn() {
     net.tell(A, "r99", crate::guardian::Input::Noticed);
     net.start(A, &file);
     net.until(ms(500), |net| net.runs(A, "r99"));
+}
+
+fn switch_over(net: &mut Net, at: usize, resource: &str) -> Option<Result<(), String>> {
+    net.control(at, &Request::Switchover { resource: resource.into(), to: Some("b".into()) });
+    net.wait(s(2));
+    let reply = |action: &Action| {
+        if let Action::Reply { message, .. } = action { SwitchoverReply::decode(message).ok() } else { None }
+    };
+    net.nodes[at].log.iter().find_map(reply).map(|reply| reply.outcome)
+}
+
+#[test]
+fn a_switchover_before_the_first_answers_says_to_try_again() {
+    let (mut net, file) = calm(1);
+    net.kill(A);
+    net.start(A, &file);
+    assert!(switch_over(&mut net, A, "r0").unwrap().unwrap_err().ends_with("try again in a moment"));
+}
+
+#[test]
+fn a_switchover_right_after_a_restart_takes_place() {
+    for (restarted, asked, down) in [(A, A, 100), (A, B, 100), (B, A, 4000), (B, B, 100), (B, B, 4000)] {
+        let (mut net, file) = calm(40);
+        net.kill(restarted);
+        net.wait(ms(down));
+        net.start(restarted, &file);
+        net.wait(ms(1));
+
+        let outcome = switch_over(&mut net, asked, "r39");
+        assert_eq!(outcome, Some(Ok(())), "{restarted} was down for {down} ms, {asked} is asked");
+    }
+}
+
+#[test]
+fn standbys_that_rest_speak_at_the_same_heartbeats() {
+    let (mut net, _) = many();
+    net.wait(s(12));
+    let said = net.count(B, |action| matches!(action, Action::SayOnLink(..)));
+    assert_eq!(said, 4 * 8 * 2, "at every third heartbeat, for each group and node");
 }

@@ -630,3 +630,22 @@ fn a_new_key_costs_no_connection_before_the_others_have_it_too() {
     assert_eq!(cluster.count(|action| matches!(action, Action::Disconnect(_))), 2, "those of before");
     assert_eq!(cluster.bench.farewell, None);
 }
+
+#[test]
+fn while_the_epoch_is_raised_a_node_that_connects_has_all_asked_again() {
+    let mut cluster = Cluster::new(Role::Primary, &["b"], "", "");
+    cluster.wait(ms(500));
+    cluster.peer("b").is_mute = true;
+    cluster.order(Order::Reconfigure(Box::new(lease_config(&["b", "c"], "", "stop_timeout 3").resources.remove(0))));
+    (cluster.peer("c").is_up, cluster.peer("c").is_mute) = (true, true);
+    cluster.take();
+    cluster.wait(s(1));
+    let last_ask = |node| {
+        cluster
+            .said(node)
+            .into_iter()
+            .rev()
+            .find_map(|(_, said)| if let Said::Beat { ask, .. } = said { ask } else { None })
+    };
+    assert_eq!(last_ask("b").unwrap(), last_ask("c").unwrap(), "their votes count together");
+}
