@@ -95,7 +95,11 @@ async fn run() -> io::Result<()> {
     // Whoever asks next calls the script itself.
     checker.running.keys().for_each(|group| kill(*group));
     log::flush();
-    outcome
+    // The main daemon may go while it is being told something.
+    outcome.or_else(|error| match error.kind() {
+        io::ErrorKind::BrokenPipe | io::ErrorKind::ConnectionReset => Ok(()),
+        _ => Err(error),
+    })
 }
 
 /// Does what it is told until the main daemon is gone.

@@ -108,20 +108,20 @@ fn follow(end: &End, pidfile: &Path, again: &[OsString], lived: Duration) -> Exi
         guardian::alone::note(pidfile, &Event::DaemonHung);
         crate::log_event(None, &Event::DaemonHung);
     }
-    let code = if again.is_empty() { sysexits::OK } else { try_to_start(again, lived) };
+    let code = if again.is_empty() { sysexits::OK } else { try_to_start(end, again, lived) };
     log::flush();
     ExitCode::from(code)
 }
 
 #[expect(clippy::disallowed_methods, reason = "nobody asks this process for anything any more")]
-fn try_to_start(again: &[OsString], lived: Duration) -> u8 {
+fn try_to_start(end: &End, again: &[OsString], lived: Duration) -> u8 {
     let [deaths, directory, name, args @ ..] = again else { return sysexits::SOFTWARE };
     let before: u32 = deaths.to_str().and_then(|deaths| deaths.parse().ok()).unwrap_or_default();
     let deaths = if lived < SHORT_LIFE { before.saturating_add(1) } else { 0 };
     if deaths > FOLLOWED_AT_ONCE {
         ::log::error!("hastmon has died {} after its start; it is started again in {PAUSE:?}", Told(lived));
         thread::sleep(PAUSE);
-    } else {
+    } else if matches!(end, End::DaemonDied) {
         ::log::error!("hastmon has died, and is started again");
     }
     if let Err(error) = std::env::set_current_dir(directory) {

@@ -77,6 +77,9 @@ impl Supervisor {
                 Some(format!("this node is primary, and {}", waits.unwrap_or_else(|| "does not start it".to_string())))
             }
             (_, None) => {
+                if let Some((node, _, state)) = lease.and_then(|lease| lease.that_runs()) {
+                    return Some(format!("{node} reports {state}"));
+                }
                 let missing = lease.into_iter().flat_map(|lease| lease.unreached(&self.settings));
                 let missing: Vec<String> = missing.map(|(node, _)| node).collect();
                 Some(match missing.is_empty() {

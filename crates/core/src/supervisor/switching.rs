@@ -2,9 +2,11 @@
 
 use alloc::string::{String, ToString};
 
+use super::calm::RESTART_GRACE;
 use super::{Context, Process, Supervisor, WorkerExit, standby};
 use crate::daemon::action::Action;
 use crate::daemon::ids::ConnId;
+use crate::event::RoleReason;
 use crate::supervisor::switchover::Switchover;
 use crate::tenure::farewell::Farewell;
 use crate::time::Instant;
@@ -76,9 +78,8 @@ impl Supervisor {
         self.may_switch(now)?;
         match (self.role, &self.worker) {
             (Role::Primary, Process::Running(_)) => {
-                let is_new = now.since(self.latest.began) < self.settings.heartbeat_interval;
-                let is_early = is_new && self.members().is_some_and(|members| members.is_calling());
-                let advice = if is_early { ". The others are just being called: try again in a moment" } else { "" };
+                let is_early = matches!(self.since, Some((at, RoleReason::RunsOn)) if now.since(at) < RESTART_GRACE);
+                let advice = if is_early { ". hastmon has just been started here: try again in a moment" } else { "" };
                 standby::why_keep_lease(now, self).map_or(Ok(()), |why| Err(why + advice))
             }
             (Role::Primary, _) => Err("the worker is being started".to_string()),

@@ -5,7 +5,7 @@ use crate::event::{Event, Level};
 use crate::hooks::Exit;
 use crate::hooks::Hook;
 use crate::testing::{DaemonBench, s};
-use crate::types::Role;
+use crate::types::{Role, State};
 
 /// What is told within so many seconds.
 fn told_in(bench: &mut DaemonBench, seconds: u64) -> Option<String> {
@@ -101,4 +101,11 @@ fn a_watchdog_that_begins_late_counts_from_then() {
     bench.wait(s(30));
     bench.begins();
     assert_eq!(told_in(&mut bench, 2), None);
+}
+
+#[test]
+fn a_witness_names_the_node_whose_start_takes_long() {
+    let mut bench = of(Role::Watchdog, "");
+    bench.on("b", |other| (other.says.role, other.says.state) = (Role::Primary, State::Starting));
+    assert!(told_in(&mut bench, 130).unwrap().contains("reports starting"));
 }

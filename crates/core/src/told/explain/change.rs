@@ -50,9 +50,9 @@ impl Subject<'_> {
                 self.detail.needed
             ));
         } else if let Some(off) = reserve::off(self.supervisor).filter(|_| self.state() == Some(State::Run)) {
-            change.push(format!(
-                "{off} is off, or was stopped in order: {me} runs it without the vote of {off} until that is back."
-            ));
+            let is_fenced = self.supervisor.peers().fence.turned_off().is_some();
+            let how = if is_fenced { "was turned off by the fence script" } else { "is off, or was stopped in order" };
+            change.push(format!("{off} {how}: {me} runs it without the vote of {off} until that is back."));
         } else if let Some(away) = self.stands_for().filter(|_| self.state() == Some(State::Run)) {
             change.push(format!(
                 "{away} is not heard. It keeps its vote for {me} until {me} has been turned off, so {me} runs it without that, also when the fence script \

@@ -117,6 +117,7 @@ fn of_two_hosts_the_one_that_is_left_has_the_other_one_fenced_and_takes_over() {
     lab.power_off("a");
     lab.wait_status("b", "primary", "run");
     wait_says(&lab, "b", "lease", "2 of 2 votes");
+    assert!(lab.ctl("b", &["explain", "res"]).stdout.contains("a was turned off by the fence script"));
     assert_eq!((lab.count("b", "fence res a"), lab.count("a", "fence res b")), (1, 0));
 }
 
