@@ -16,7 +16,7 @@ use strum::{IntoStaticStr, VariantNames};
 use crate::failures::in_words;
 use crate::hooks::{Exit, Hook, Outcome};
 use crate::pause::Pause;
-use crate::time::{Duration, Told, as_ms};
+use crate::time::{Duration, Told, as_ms, as_ms_or_none};
 use crate::types::{Role, State};
 
 mod classes;
@@ -595,20 +595,25 @@ pub enum Event {
     DaemonGone,
     /// The main daemon is gone, and what runs goes on until the next one is there.
     #[error(
-        "the main daemon is gone: the resource runs on, and is stopped unless hastmon is started again within {}",
-        Told(*.span)
+        "the main daemon is gone: {}", words::without_daemon(*.span, *.fenced_in)
     )]
     AwaitsDaemon {
         /// For so long at most.
         #[serde(rename = "for_ms", with = "as_ms")]
         span: Duration,
+        /// Of two hosts the other one has this one turned off then.
+        #[serde(rename = "fenced_in_ms", with = "as_ms_or_none", default, skip_serializing_if = "Option::is_none")]
+        fenced_in: Option<Duration>,
     },
     /// The main daemon has made way for the next one.
-    #[error("the main daemon has left: {}", words::without_daemon(*.span))]
+    #[error("the main daemon has left: {}", words::without_daemon(*.span, *.fenced_in))]
     DaemonLeft {
         /// The resource runs on for so long at most; zero: the worker ends.
         #[serde(rename = "for_ms", with = "as_ms")]
         span: Duration,
+        /// Of two hosts the other one has this one turned off then.
+        #[serde(rename = "fenced_in_ms", with = "as_ms_or_none", default, skip_serializing_if = "Option::is_none")]
+        fenced_in: Option<Duration>,
     },
     /// The main daemon was killed for its silence.
     #[error("hastmon has hung, and was killed so that the next one goes on with its leases and votes")]

@@ -22,7 +22,8 @@ use crate::failures::said_by_parts;
 use crate::guardian::words::RESTART_TIME;
 use crate::hardware_watchdog::{self, Guarded};
 use crate::hooks::{Exit, Finished, Hook, HookAction, REPORT_AFTER};
-use crate::lease::FOR_EVER;
+use crate::lease::{FOR_EVER, Unasked};
+use crate::pair::is_fenced_pair;
 use crate::started::Started;
 use crate::time::{Duration, Instant};
 use crate::timing;
@@ -30,6 +31,11 @@ use crate::types::{Role, State};
 
 /// What could not be ended is tried anew when the daemon has said nothing for so long, and then after twice the time: its accounts wait meanwhile.
 const FIRST_RETRY: Duration = Duration::from_secs(4);
+
+/// Without a daemon that goes on for so long, unless the next one comes: hastmon may have been removed, and the script with it.
+const TRIES_ALONE: Duration = Duration::from_secs(3600);
+/// Events that are kept for the case that a silent daemon dies: the end of a lease, and several rounds of `stop`.
+const MAX_UNHEARD: usize = 64;
 
 /// The guardian of one resource.
 #[derive(Debug)]
@@ -45,6 +51,9 @@ pub struct Guardian {
     retry_pause: Duration,
     /// What the daemon was told last, with the deeds since.
     account: Account,
+    /// What has happened at the end of the resource since the daemon spoke last.
+    unheard: Vec<(Instant, Event)>,
+    now: Instant,
     out: Vec<Action>,
 }
 
@@ -53,7 +62,8 @@ enum Daemon {
     There,
     /// The next one is waited for until then, or until the permit ends.
     Awaited(Instant),
-    Gone,
+    /// Until then a `stop` that fails is tried on.
+    Gone(Instant),
 }
 
 impl Guardian {
@@ -77,6 +87,8 @@ impl Guardian {
                 deeds: was_killed.then_some(Deed::FollowsKilled).into_iter().collect(),
                 ..Account::default()
             },
+            unheard: Vec::new(),
+            now,
             out: Vec::new(),
         });
         let actions = guardian.handle(now, prolonged, Input::Brief(first));
@@ -90,11 +102,14 @@ impl Guardian {
         let prolong = |permit: Permit| Permit { until: permit.until.max(prolonged.unwrap_or_default()), ..permit };
         self.runner.set_permit(permit.map(prolong));
         let is_asked = matches!(input, Input::Brief(_));
+        self.now = now;
         if is_asked {
+            self.unheard = Vec::new();
             (self.daemon, self.leaves) = (Daemon::There, self.leaves && self.daemon == Daemon::There);
         }
         self.mind_wait(now, input == Input::Dismissed);
         match input {
+            Input::Dismissed if self.daemon != Daemon::There => self.daemon = Daemon::Gone(now),
             Input::Timer | Input::Dismissed => {}
             Input::Brief(brief) => self.obey(now, brief),
             Input::DaemonGone => self.on_daemon_gone(now),
@@ -138,6 +153,11 @@ impl Guardian {
             state: self.will.state,
             is: self.runner.is(),
         })
+    }
+
+    /// The daemon is gone: what it may not have heard, for the history.
+    pub fn take_unheard(&mut self) -> Vec<(Instant, Event)> {
+        core::mem::take(&mut self.unheard)
     }
 
     /// The permit in force.
@@ -208,10 +228,12 @@ impl Guardian {
         let Some((permit, heritage)) = runs_on.zip(self.will.waits.as_ref()) else { return self.end_alone(now) };
         let until = if heritage.is_forced { now + self.resource().lease.max(RESTART_TIME) } else { FOR_EVER };
         self.daemon = Daemon::Awaited(until);
-        let fenced_after = timing::fenced_after(self.resource(), Role::Primary).unwrap_or(Duration::MAX);
+        let unrenewed_for = timing::terms(self.resource()).lease.saturating_sub(permit.until.since(now));
+        let is_fenced = is_fenced_pair(self.resource()) && !matches!(heritage.unasked, Some(Unasked::Off(_)));
+        let fenced_in = is_fenced.then(|| timing::takeover(self.resource()).saturating_sub(unrenewed_for));
         self.event(match self.will.kept {
             Some((kept, of)) => Event::LeftRunning { kept, of },
-            None => Event::AwaitsDaemon { span: until.min(permit.until).since(now).min(fenced_after) },
+            None => Event::AwaitsDaemon { span: until.min(permit.until).since(now), fenced_in },
         });
     }
 
@@ -223,20 +245,23 @@ impl Guardian {
         }
     }
 
-    /// After the last try the daemon has another guardian go on. One that hangs does not.
+    /// After the last try the daemon has another guardian go on. One that hangs or is gone does not.
     fn try_on(&mut self, now: Instant, is_asked: bool) {
         let has_given_up = self.will.state == State::Failed && !self.runner.is_open() && !self.runner.is_ending();
         let at = self.retry_at.filter(|_| !is_asked).unwrap_or(now + self.retry_pause);
-        self.retry_at = (has_given_up && !self.leaves).then_some(at);
+        let is_its_task = if let Daemon::Gone(until) = self.daemon { now < until } else { !self.leaves };
+        self.retry_at = (has_given_up && is_its_task).then_some(at);
         if self.retry_at.take_if(|at| now >= *at).is_some() {
-            self.retry_pause = self.retry_pause.saturating_mul(2);
+            self.retry_pause =
+                if self.daemon == Daemon::There { self.retry_pause.saturating_mul(2) } else { FIRST_RETRY * 2 };
             self.runner.close(now, "stop has failed, and the main daemon says nothing".into());
             self.take_steps(Vec::new());
         }
     }
 
     fn end_alone(&mut self, now: Instant) {
-        (self.daemon, self.leaves) = (Daemon::Gone, true);
+        let has_lease = self.charge.role == Role::Primary && self.charge.in_haste;
+        (self.daemon, self.leaves) = (Daemon::Gone(if has_lease { now + TRIES_ALONE } else { now }), true);
         self.event(Event::DaemonGone);
         if self.will.stops && (self.runner.is_open() || !self.has_stopped()) {
             self.runner.close(now, "the main daemon is gone".into());
@@ -267,20 +292,36 @@ impl Guardian {
         }
     }
 
-    /// The daemon tells the administrator, where there is one.
     fn on_finished(&mut self, finished: Finished, output: Vec<String>) {
         if self.daemon == Daemon::There {
-            return self.account.deeds.push(Deed::Finished(finished, output));
+            self.account.deeds.push(Deed::Finished(finished.clone(), output.clone()));
         }
         let (Finished { hook, outcome, took }, parts) = (finished, said_by_parts(&self.resource().exec, &output));
-        self.event(Event::HookEnded { hook, outcome, took, output, parts });
+        self.tell_deed(Event::HookEnded { hook, outcome, took, output, parts });
     }
 
     fn on_state(&mut self, new: State, deed: Deed) {
         let old = core::mem::replace(&mut self.will.state, new);
         self.account.deeds.push(deed);
-        if self.daemon != Daemon::There && old != new {
-            self.event(Event::StateChanged { old, new });
+        if let (State::Run, Daemon::There, Some(end)) = (old, self.daemon, self.runner.expired(self.now)) {
+            self.tell_deed(Event::LeaseLost {
+                epoch: self.permit().and_then(|permit| permit.epoch),
+                late: self.now.since(end),
+            });
+        }
+        if old != new {
+            self.tell_deed(Event::StateChanged { old, new });
+        }
+    }
+
+    /// The daemon tells the administrator, where there is one.
+    fn tell_deed(&mut self, event: Event) {
+        if self.daemon == Daemon::There { self.keep(&event) } else { self.event(event) }
+    }
+
+    fn keep(&mut self, event: &Event) {
+        if self.daemon == Daemon::There && !self.runner.is_open() && self.unheard.len() < MAX_UNHEARD {
+            self.unheard.push((self.now, event.clone()));
         }
     }
 
@@ -308,12 +349,13 @@ impl Guardian {
     }
 
     fn event(&mut self, event: Event) {
+        self.keep(&event);
         self.out.push(Action::Event(event));
     }
 
     fn finish_turn(&mut self, is_asked: bool) -> Vec<Action> {
         let (is, deeds) = (self.runner.is(), core::mem::take(&mut self.account.deeds));
-        if self.leaves && !is.is_vital {
+        if self.leaves && !is.is_vital && self.retry_at.is_none() {
             self.out.extend(self.runner.hooks().running().map(Action::KillHook));
             self.out.push(Action::Exit);
         }

@@ -83,9 +83,11 @@ pub(super) const fn what_follows(restart: bool, after_pause: bool) -> &'static s
 }
 
 /// What a worker does whose daemon has left.
-pub(super) fn without_daemon(span: Duration) -> String {
+pub(super) fn without_daemon(span: Duration, fenced_in: Option<Duration>) -> String {
     if span.is_zero() {
         return "ending this worker".to_string();
     }
-    format!("the resource runs on, and is stopped unless hastmon is started again within {}", Told(span))
+    let fence = fenced_in
+        .map_or(String::new(), |left| format!("; but after {} the other host has this one turned OFF", Told(left)));
+    format!("the resource runs on, and is stopped unless hastmon is started again within {}{fence}", Told(span))
 }

@@ -17,7 +17,7 @@ pub enum Input {
     Brief(Brief),
     /// The daemon is gone.
     DaemonGone,
-    /// No daemon will adopt it: none could find it, or the next one does not have the resource.
+    /// No daemon will adopt it: none could find it, or the next one does not have the resource, or goes on with its end.
     Dismissed,
     /// The process of a hook has ended.
     HookExited {

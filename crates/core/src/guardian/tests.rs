@@ -188,7 +188,7 @@ fn told_to_leave_it_cuts_a_notice_short_but_not_the_end_of_the_resource() {
 fn a_will_that_waits_lets_the_resource_run_until_the_permit_ends() {
     assert_eq!(Bench::new(waits()).guardian.waiting(), None, "it has a daemon");
     let mut bench = Bench { prolonged: Some(START + s(5)), ..Bench::new(waits()) }.alone();
-    assert!(bench.has_told(Event::AwaitsDaemon { span: s(5) }));
+    assert!(bench.has_told(Event::AwaitsDaemon { span: s(5), fenced_in: None }));
     assert_eq!(bench.guardian.waiting().unwrap().permit, permit(s(5)));
     bench.stops_after(s(5));
     assert_eq!(bench.guardian.waiting(), None, "it is ending");
@@ -308,10 +308,35 @@ fn a_stop_that_has_failed_three_times_is_tried_on_while_the_daemon_hangs() {
 }
 
 #[test]
-fn of_two_hosts_the_time_for_the_next_daemon_ends_when_the_other_one_fences() {
+fn of_two_hosts_one_without_a_daemon_says_when_the_other_one_fences() {
     let mut charge = charge(Some(permit(s(63))), waits());
     let resource = &mut charge.resource;
     (resource.nodes, resource.fence) = (vec!["a".into(), "b".into()], Some("/off".into()));
-    let span = timing::takeover(resource) - resource.heartbeat_interval;
-    assert!(span < s(15) && Bench::of(charge).alone().has_told(Event::AwaitsDaemon { span }));
+    resource.fence_timeout = s(61);
+    let fenced_in = Some(timing::takeover(resource) - s(1));
+    assert!(Bench::of(charge).alone().has_told(Event::AwaitsDaemon { span: s(63), fenced_in }));
+}
+
+#[test]
+fn without_a_daemon_a_stop_is_tried_on_until_it_works_or_the_next_daemon_comes_or_an_hour_is_over() {
+    let ends: [fn(&mut Bench); 3] = [
+        |bench| {
+            bench.stops_after(s(4));
+            bench.ends(Hook::Stop, 0);
+        },
+        |bench| bench.give(Input::Dismissed),
+        |bench| bench.wait(TRIES_ALONE + s(300)),
+    ];
+    for end in ends {
+        let mut bench = Bench::new(waits()).alone();
+        for pause in [s(3), s(1), s(1)] {
+            bench.stops_after(pause);
+            bench.ends(Hook::Stop, 1);
+            bench.ends(Hook::Status, 0);
+            assert!(!bench.has_exited());
+            bench.log.clear();
+        }
+        end(&mut bench);
+        assert!(bench.has_exited());
+    }
 }

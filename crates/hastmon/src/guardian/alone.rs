@@ -15,7 +15,7 @@ use crate::file_name::beside;
 use crate::os::clock;
 use crate::os::file::open_own;
 
-/// A worker ends soon without a daemon. This is more than it ever says until then; the file is in memory, as a rule.
+/// This holds several minutes of a `stop` that fails; the file is in memory, as a rule.
 const MOST_BYTES: u64 = 64 << 10;
 
 /// A line of the file.
@@ -32,14 +32,18 @@ fn path_beside(lock: &Path) -> PathBuf {
 
 /// Notes an event of this moment. To be called while the lock is held.
 pub(crate) fn note(lock: &Path, event: &Event) {
-    if let Err(error) = append(&path_beside(lock), event) {
+    note_at(lock, clock::now(), event);
+}
+
+pub(super) fn note_at(lock: &Path, at: Instant, event: &Event) {
+    if let Err(error) = append(&path_beside(lock), at, event) {
         log::debug!("an event will be missing in the history: {error}");
     }
 }
 
-fn append(path: &Path, event: &Event) -> io::Result<()> {
+fn append(path: &Path, at: Instant, event: &Event) -> io::Result<()> {
     let mut file = open_own(path, OFlags::WRONLY | OFlags::APPEND | OFlags::CREATE)?;
-    let mut line = serde_json::to_vec(&Noted { unix_ms: clock::unix_time_ms(clock::now()), event: event.clone() })?;
+    let mut line = serde_json::to_vec(&Noted { unix_ms: clock::unix_time_ms(at), event: event.clone() })?;
     line.push(b'\n');
     if file.metadata()?.len() + line.len() as u64 > MOST_BYTES {
         return Err(io::ErrorKind::FileTooLarge.into());
@@ -70,7 +74,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let lock = directory.path().join("pid.web");
         assert!(take(&lock).is_empty());
-        let events = [Event::DaemonGone, Event::AwaitsDaemon { span: Duration::from_secs(3) }];
+        let events = [Event::DaemonGone, Event::AwaitsDaemon { span: Duration::from_secs(3), fenced_in: None }];
         events.iter().for_each(|event| note(&lock, event));
         let told = take(&lock);
         assert!(told.iter().all(|(at, _)| clock::now().since(*at) < Duration::from_secs(60)));

@@ -264,13 +264,21 @@ impl Life {
 
     /// Lets the next daemon find this worker, and answers one that has.
     fn wait_for_daemon(&mut self, caller: Option<Channel>) {
-        if let Err(error) = self.files.open_door(&self.guardian)
-            && self.guardian.waiting().is_some()
-        {
-            self.files.tell_unfound(&error);
+        if let Err(error) = self.files.open_door(&self.guardian) {
+            if self.guardian.waiting().is_some() {
+                self.files.tell_unfound(&error);
+            }
             self.handle(None, Input::Dismissed);
         }
         caller.into_iter().for_each(|caller| self.daemon.greet(caller, self.guardian.waiting()));
+    }
+
+    /// A daemon that has hung takes with it what it was told meanwhile.
+    #[inline(never)]
+    fn note_unheard(&mut self) {
+        for (at, event) in self.guardian.take_unheard() {
+            self.files.lock().into_iter().for_each(|lock| alone::note_at(lock, at, &event));
+        }
     }
 
     /// Passes on what has happened while no daemon was there.
@@ -284,6 +292,7 @@ impl Life {
 
     fn hear(&mut self, heard: Heard) {
         let Some((message, mut with)) = heard else {
+            self.note_unheard();
             self.handle(None, Input::DaemonGone);
             self.is_forewarned = false;
             return;
@@ -354,8 +363,12 @@ impl Life {
                 Action::Reboot => script::reboot(&resource.name),
                 Action::Event(event) => {
                     let event = match event {
-                        Event::AwaitsDaemon { span } if self.is_forewarned => Event::DaemonLeft { span },
-                        Event::DaemonGone if self.is_forewarned => Event::DaemonLeft { span: Duration::ZERO },
+                        Event::AwaitsDaemon { span, fenced_in } if self.is_forewarned => {
+                            Event::DaemonLeft { span, fenced_in }
+                        }
+                        Event::DaemonGone if self.is_forewarned => {
+                            Event::DaemonLeft { span: Duration::ZERO, fenced_in: None }
+                        }
                         event => event,
                     };
                     log_event(Some(&resource.name), &event);

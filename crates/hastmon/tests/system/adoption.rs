@@ -338,3 +338,32 @@ fn what_a_worker_does_under_a_frozen_daemon_has_its_own_time_in_the_history() {
         assert!(u128::from(event["unix_ms"].as_u64().unwrap()) < woken, "{woken}: {history}");
     }
 }
+
+#[test]
+fn what_a_worker_does_under_a_frozen_daemon_is_in_the_history_of_the_next_one() {
+    let lab = plan().loopback();
+    lab.run_standard();
+    process::freeze(lab.pid("a"));
+    lab.wait_status("b", "primary", "run");
+    lab.kill("a");
+    lab.start("a");
+    lab.wait_status("a", "secondary", "stopped");
+    for words in ["the lease is lost", "from stopping to stopped"] {
+        wait_for(words, || lab.ctl_history("a", &[]).matches(words).count() == 1);
+    }
+}
+
+#[test]
+fn without_a_daemon_a_stop_that_fails_is_tried_on_until_the_next_daemon_does_that() {
+    let lab = plan().loopback();
+    lab.may_overlap();
+    lab.run_standard();
+    let worker = worker(&lab);
+    lab.before("a", "stop", "exit 1");
+    lab.kill("a");
+    lab.wait_call("a", "stop res", 4);
+    lab.start("a");
+    wait_for("it makes way", || !process::alive(worker));
+    lab.as_usual("a", "stop");
+    lab.wait_status("a", "secondary", "stopped");
+}

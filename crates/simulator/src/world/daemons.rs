@@ -44,7 +44,7 @@ impl World {
         self.kernel.host_mut(host).found = Some(found);
     }
 
-    /// One that does not answer in time is dismissed.
+    /// One that does not answer in time, or is ending, is dismissed.
     fn ask_worker(&mut self, pid: Pid) -> Option<Waiting> {
         if self.frozen.contains_key(&pid) {
             self.kernel.tell_worker(pid, Input::Dismissed);
@@ -52,7 +52,11 @@ impl World {
         }
         self.happen_to(pid, Happening::ToWorker);
         let Process::Worker(worker) = self.processes.get(&pid)? else { return None };
-        worker.core.waiting()
+        let waiting = worker.core.waiting();
+        if waiting.is_none() {
+            self.kernel.tell_worker(pid, Input::Dismissed);
+        }
+        waiting
     }
 
     pub(super) fn kill_daemon(&mut self, host: HostId) {

@@ -97,7 +97,11 @@ fn ask(lock: &Path, met: Option<Met>) -> Answer {
         return Answer::NotYet(Met::call(lock, holder));
     };
     let why = match met.channel.try_receive() {
-        Ok(Some((Greeting { waiting: None, .. }, _))) => return Answer::Ends,
+        Ok(Some((Greeting { waiting: None, .. }, _))) => {
+            // It may be trying a `stop` again and again, which the next guardian does from now on.
+            met.dismiss();
+            return Answer::Ends;
+        }
         Ok(Some((Greeting { version: VERSION, waiting: Some(waiting) }, _))) => return Answer::Waits(met, waiting),
         Ok(Some((Greeting { version, .. }, _))) => format!("it speaks version {version}, and this daemon {VERSION}"),
         Ok(None) => return Answer::NotYet(None),
