@@ -45,8 +45,10 @@ const STEPS_MS: [u64; 8] = [0, 1, 100, 500, 1_000, 2_000, 10_000, 120_000];
 const MAX_STEPS: usize = 400;
 /// What one input may cause: a few actions for each node, and hooks that wait.
 const MAX_ACTIONS: usize = 200;
-/// Steps that the way to the end may take.
-const MAX_LAST_STEPS: usize = 400;
+/// Steps that the way to the end may take: seconds pass between the tries of `stop`, with heartbeats of 5 ms.
+const MAX_LAST_STEPS: usize = 10_000;
+/// Steps in which things take their course.
+const MAX_FREE_STEPS: usize = 400;
 const NODES: [&str; 5] = ["b", "c", "a", "d", "x"];
 const RESOURCE: &str = "web";
 

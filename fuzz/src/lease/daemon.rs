@@ -100,7 +100,7 @@ impl Daemons {
     /// All that the daemon asks for works, for so many seconds: chance alone would never get a lease, or a calm resource.
     fn go_well(&mut self, seconds: usize) {
         let end = self.now + Duration::from_secs(seconds as u64);
-        for _ in 0..MAX_LAST_STEPS {
+        for _ in 0..MAX_FREE_STEPS {
             self.write(&mut Input::new(&[1]));
             self.end_checks(None, Duration::ZERO);
             let heard = self.guardians.hear_any(self.now).or_else(|| self.called.answer(&mut Input::new(&[])));
