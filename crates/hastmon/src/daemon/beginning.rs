@@ -138,6 +138,12 @@ fn longest_end(config: &Config) -> Duration {
     LONGEST_END + END_PER_RESOURCE * u32::try_from(config.resources.len()).unwrap_or_default()
 }
 
+fn follow_trail(pidfile: &Path, store: &Store, config: &Config) -> Trail {
+    Trail::follow(pidfile, store.directory(), &config.control, |earlier| {
+        acquire_pidfile(earlier, longest_end(config)).ok()
+    })
+}
+
 fn start(args: &DaemonArgs, readiness: Option<Readiness>) -> Result<(), StartError> {
     go_first();
     title::set_short_name();
@@ -149,8 +155,7 @@ fn start(args: &DaemonArgs, readiness: Option<Readiness>) -> Result<(), StartErr
     let pidfile = Rc::new(RefCell::new(acquire_pidfile(&args.pidfile, longest_end(&config))?));
     let statedir_wanted = args.statedir.is_none().then(|| config.statedir.clone());
     let (store, found) = open_store(args, &mut config)?;
-    let acquire = |earlier: &Path| acquire_pidfile(earlier, longest_end(&config)).ok();
-    let trail = Trail::follow(pidfile.borrow().path(), store.directory(), &config.control, acquire);
+    let trail = follow_trail(pidfile.borrow().path(), &store, &config);
     let peers = if args.legacy_peers { PeerProtocol::Legacy } else { PeerProtocol::Lease };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let run = async {
