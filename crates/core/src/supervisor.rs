@@ -44,9 +44,9 @@ mod watchdog;
 mod yielding;
 
 pub use crate::originals::primaries::MAX_HALF_OPEN;
+pub use crate::tenure::farewell::WorkerExit;
 pub(crate) use context::{Common, Context};
 use ends::Ends;
-pub use ends::WorkerExit;
 use latest::Latest;
 use missed::Missed;
 use next::Next;

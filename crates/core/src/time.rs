@@ -6,6 +6,9 @@ pub use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+/// How much two clocks may differ in speed, in per cent. Quartz is a thousand times better; a guest whose clock is dragged along is not.
+pub const DRIFT_PER_CENT: u32 = 1;
+
 /// A moment on a clock that no one can set and that goes on counting while the machine sleeps.
 /// Nanoseconds since an origin that is the same for all processes of one host (its boot).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]

@@ -9,11 +9,9 @@ use alloc::vec::Vec;
 
 use super::params::{Name, PARAMETERS, Parameter, Place};
 use super::program::Program;
+use super::secret::MASK;
 use super::words::{quote, show_duration, show_size};
 use super::{Address, Config, HARDWARE_WATCHDOG, Resource, short_name};
-
-/// What stands in place of a secret.
-pub(super) const MASK: &str = "********";
 
 pub(super) fn dump(config: &Config) -> String {
     let mut text =

@@ -20,7 +20,7 @@ use super::limits::{
 use super::line::Line;
 use super::params::{Kind, Name, PARAMETERS, Parameter, Place};
 use super::words::{show_duration, visible};
-use crate::lease::DRIFT_PER_CENT;
+use crate::time::DRIFT_PER_CENT;
 use crate::time::Duration;
 use crate::types::Role;
 

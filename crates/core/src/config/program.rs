@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::limits::{MAX_INTERFACE_LEN, MAX_PATH_LEN, MAX_UNIT_LEN};
 use super::params::Name;
 use super::problem::Problem;
+use super::secret::MASK;
 use super::words::quote;
 
 /// What starts, stops and looks at a resource.
@@ -157,7 +158,7 @@ impl Part {
             Self::Exec(path) => return format!("exec {}", word(path)),
             Self::Ocf { agent, parameters } => {
                 let shown = |(name, value): &(String, String)| {
-                    format!("{name}={}", quote(if masked && is_like_secret(name) { super::dump::MASK } else { value }))
+                    format!("{name}={}", quote(if masked && is_like_secret(name) { MASK } else { value }))
                 };
                 (format!("ocf {}", word(agent)), parameters.iter().map(shown).collect())
             }
@@ -185,7 +186,7 @@ pub(super) fn is_like_secret(name: &str) -> bool {
 /// An argument of a program as it is shown, when it has a value that is for nobody's eyes.
 fn without_secret(text: &str, is_secret: bool) -> Option<String> {
     let name = text.split_once('=').map(|(name, _)| name).filter(|name| is_like_secret(name));
-    name.map(|name| format!("{name}={}", super::dump::MASK)).or_else(|| is_secret.then(|| super::dump::MASK.to_owned()))
+    name.map(|name| format!("{name}={}", MASK)).or_else(|| is_secret.then(|| MASK.to_owned()))
 }
 
 /// Reads the words behind the keyword of a part. What is wrong comes with the number of its word, from 0; one more than there are is the end of the

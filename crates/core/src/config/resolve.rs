@@ -18,7 +18,7 @@ use super::value::Value;
 use super::words::show_duration;
 use super::{Address, Config, Host, NodeName, Resource, Shared, StopFailure, short_name};
 use crate::acquaintance::{self, Acquainted};
-use crate::lease::DRIFT_PER_CENT;
+use crate::time::DRIFT_PER_CENT;
 use crate::time::Duration;
 use crate::types::Role;
 

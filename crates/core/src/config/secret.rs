@@ -3,6 +3,9 @@
 use super::key::Algorithm;
 use super::params;
 
+/// What stands in place of a secret.
+pub(super) const MASK: &str = "********";
+
 /// How the line goes on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Rest {

@@ -15,7 +15,7 @@ use crate::guardian::words::Account;
 use crate::hooks::Exit;
 use crate::lease::record::{NotFound, Record};
 use crate::originals::OriginalInput;
-use crate::supervisor::WorkerExit;
+use crate::tenure::farewell::WorkerExit;
 use crate::time::Duration;
 use crate::ways;
 use crate::wire::nv::List;

@@ -64,10 +64,7 @@ use sha2::{Digest as _, Sha256};
 use self::rules::{Rule, is_off};
 use crate::config::Resource;
 use crate::fitness::LEAVING;
-use crate::time::{Duration, Instant, Told};
-
-/// How much two clocks may differ in speed, in per cent. Quartz is a thousand times better; a guest whose clock is dragged along is not.
-pub const DRIFT_PER_CENT: u32 = 1;
+use crate::time::{DRIFT_PER_CENT, Duration, Instant, Told};
 
 /// A time of somebody else's clock that has passed for certain when this time has passed here.
 pub fn with_drift(span: Duration) -> Duration {

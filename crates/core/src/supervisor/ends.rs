@@ -10,7 +10,7 @@ use crate::failures::Failure;
 use crate::hooks::SignalName;
 use crate::lease::FOR_EVER;
 use crate::started::Started;
-use crate::tenure::farewell::Farewell;
+use crate::tenure::farewell::{Farewell, WorkerExit};
 use crate::time::Duration;
 use crate::types::{Role, State};
 
@@ -25,21 +25,6 @@ const LONGEST_RESTART_PAUSE: Duration = Duration::from_secs(30);
 const LONGEST_STOP_PAUSE: Duration = Duration::from_secs(8);
 /// The exit code of a guardian that asks to be started again (sysexits: EX_TEMPFAIL).
 const TEMPORARY_FAILURE: i32 = 75;
-
-/// How a guardian process ended.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum WorkerExit {
-    /// It said farewell.
-    Farewell(Farewell),
-    /// It ended with this code, without a farewell.
-    Code(i32),
-    /// A signal ended it.
-    Signal(i32),
-    /// It has died, and nobody can tell how: its parent is gone.
-    Unseen,
-    /// It could not be started.
-    NotStarted(String),
-}
 
 /// What the ends of guardians have left behind.
 #[derive(Debug, Default)]

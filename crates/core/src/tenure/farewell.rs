@@ -1,4 +1,4 @@
-//! Why a tenure has ended.
+//! Why a tenure has ended, and how its guardian has.
 
 use alloc::string::String;
 
@@ -26,4 +26,19 @@ impl From<Parting> for Farewell {
             Parting::Found(runs) => Self::Found(runs),
         }
     }
+}
+
+/// How a guardian process ended.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum WorkerExit {
+    /// It said farewell.
+    Farewell(Farewell),
+    /// It ended with this code, without a farewell.
+    Code(i32),
+    /// A signal ended it.
+    Signal(i32),
+    /// It has died, and nobody can tell how: its parent is gone.
+    Unseen,
+    /// It could not be started.
+    NotStarted(String),
 }

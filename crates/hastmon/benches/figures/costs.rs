@@ -5,22 +5,15 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use crate::cluster::{
-    Used, cheap, hosts, median, ms_since, own_processes, plan, pss_kb, running, status_is_answered, traffic, used_by,
+    cheap, hosts, median, ms_since, own_processes, plan, pss_kb, running, status_is_answered, used_by,
 };
+use crate::figure::{Figure, Many, Measurement};
+use crate::idle::{PATIENCE, SETTLES, WATCHED, idle};
 use crate::keepalived;
-use crate::run::{Figure, Measurement, Options};
 use crate::support::lab::{Lab, hastmonctl};
 use crate::support::plan::Plan;
-use crate::support::process::{alive, processor_time, title};
+use crate::support::process::{processor_time, title};
 use crate::support::time::{now_ns, pause, seconds, wait_for, wait_some_within};
-
-/// How long an idle cluster is watched, and how many heartbeats that are.
-const WATCHED: Duration = Duration::from_secs(30);
-const BEATS: f64 = 30.0;
-
-/// How long many resources may take until all run, and how long they then are left alone before they are watched: by then their workers rest.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(300);
-pub(crate) const SETTLES: Duration = Duration::from_secs(10);
 
 /// A worker tells how late it was at worst for at least 50 s, and at most a minute: whoever asks so often misses nothing.
 const LATENESS_LASTS: Duration = Duration::from_secs(45);
@@ -78,7 +71,7 @@ pub(crate) const MEASUREMENTS: &[Measurement] = &[
             Figure { name: "{N} resources: processor of daemon and workers", unit: "us", goal: Some(15.0) },
             Figure { name: "{N} resources: processor of the workers alone", unit: "us", goal: None },
         ],
-        measure: |options: &Options| many(options.resources, options.watch),
+        measure: |options: &Many| many(options.resources, options.watch),
         keepalived: Some(|options| keepalived::many(options.resources)),
     },
     Measurement {
@@ -91,16 +84,6 @@ pub(crate) const MEASUREMENTS: &[Measurement] = &[
         keepalived: None,
     },
 ];
-
-/// Processor of these processes of the primary's node, and its traffic with the secondary's, for so many resources, each and heartbeat: own, hooks,
-/// packets, bytes.
-pub(crate) fn idle(lab: &Lab, pids: &[i32], resources: f64) -> [f64; 4] {
-    let mut used = Used { own: Duration::ZERO, hooks: Duration::ZERO };
-    let (packets, bytes) = traffic(lab, "a", "b", || used = used_by(pids, || pause(WATCHED)));
-    assert!(pids.iter().all(|pid| alive(*pid)), "the same processes from the beginning to the end");
-    let each = BEATS * resources;
-    [used.own.as_secs_f64() * 1e6 / each, used.hooks.as_secs_f64() * 1e6 / each, packets / each, bytes / each]
-}
 
 /// As [`idle`] of the primary's node, and two shares of its own processor: of all but the process that starts the scripts, and of the workers.
 fn idle_with_shares(lab: &Lab, resources: f64) -> ([f64; 4], [f64; 2]) {

@@ -7,8 +7,8 @@ use std::time::Duration;
 use rustix::process::Signal;
 
 use crate::cluster::{cheap, hosts, plan, running, status_is_answered};
+use crate::figure::{Figure, Measurement};
 use crate::keepalived;
-use crate::run::{Figure, Measurement};
 use crate::support::command::run;
 use crate::support::events::overlaps;
 use crate::support::lab::Lab;

@@ -11,7 +11,7 @@ use std::time::Duration;
 use rustix::process::Signal;
 
 use crate::cluster::{await_moment, cheap, hosts, plan, pss_kb};
-use crate::costs::{PATIENCE, SETTLES, idle};
+use crate::idle::{PATIENCE, SETTLES, idle};
 use crate::support::events::overlaps;
 use crate::support::lab::Lab;
 use crate::support::process::{signal, title};

@@ -25,6 +25,10 @@ mod costs;
 #[cfg(test)]
 mod failover;
 #[cfg(test)]
+mod figure;
+#[cfg(test)]
+mod idle;
+#[cfg(test)]
 mod keepalived;
 #[cfg(test)]
 mod overload;

@@ -6,8 +6,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use crate::cluster::{cheap, hosts, plan, resources};
-use crate::costs::{PATIENCE, SETTLES};
-use crate::run::{Figure, Measurement, Options};
+use crate::figure::{Figure, Many, Measurement};
+use crate::idle::{PATIENCE, SETTLES};
 use crate::support::lab::Lab;
 use crate::support::time::{now_ns, pause, seconds, wait_some_within};
 
@@ -21,7 +21,7 @@ pub(crate) const MEASUREMENTS: &[Measurement] = &[
             Figure { name: "{N} with /bin/true: standbys that are late", unit: "", goal: None },
             Figure { name: "{N} with /bin/true: all is as before after", unit: "s", goal: None },
         ],
-        measure: |options: &Options| overload(options.resources),
+        measure: |options: &Many| overload(options.resources),
         keepalived: None,
     },
     Measurement {
@@ -29,7 +29,7 @@ pub(crate) const MEASUREMENTS: &[Measurement] = &[
             Figure { name: "{N} restarted: one daemon, services stopped", unit: "", goal: Some(0.0) },
             Figure { name: "{N} restarted: all daemons, services stopped", unit: "", goal: Some(0.0) },
         ],
-        measure: |options: &Options| restarts(options.resources),
+        measure: |options: &Many| restarts(options.resources),
         keepalived: None,
     },
 ];

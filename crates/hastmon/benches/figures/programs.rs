@@ -1,8 +1,8 @@
 //! Many resources that are a program each (`process`): nothing is called for them at a heartbeat, they are watched.
 
 use crate::cluster::{hosts, own_processes, plan, resources};
-use crate::costs::{PATIENCE, SETTLES, idle};
-use crate::run::{Figure, Measurement, Options};
+use crate::figure::{Figure, Many, Measurement};
+use crate::idle::{PATIENCE, SETTLES, idle};
 use crate::support::lab::Lab;
 use crate::support::time::{now_ns, pause, seconds, wait_some_within};
 
@@ -13,11 +13,11 @@ pub(crate) const MEASUREMENTS: &[Measurement] = &[Measurement {
         Figure { name: "{N} programs: hooks, each and heartbeat", unit: "us", goal: Some(0.0) },
         Figure { name: "{N} programs: host dies, all run elsewhere", unit: "s", goal: None },
     ],
-    measure: |options: &Options| programs(options),
+    measure: |options: &Many| programs(options),
     keepalived: None,
 }];
 
-fn programs(options: &Options) -> Vec<f64> {
+fn programs(options: &Many) -> Vec<f64> {
     let count = options.resources;
     // Hosts that were off have booted since: nothing is on record of what ran before.
     let names = || (0..count).map(|number| format!("r{number}"));

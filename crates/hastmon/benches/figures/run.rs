@@ -5,33 +5,10 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use crate::cluster::MOMENT;
+use crate::figure::{Figure, Many, Measurement};
 use crate::support::lab::{hastmon, hastmonctl};
 use crate::table::{Column, Table};
 use crate::{costs, failover, overload, programs, start};
-
-/// One line of the table.
-pub(crate) struct Figure {
-    /// `{N}` stands for the number of resources.
-    pub(crate) name: &'static str,
-    pub(crate) unit: &'static str,
-    /// What is to be reached.
-    pub(crate) goal: Option<f64>,
-}
-
-/// What one laboratory gives: a value for each of its figures, or no number.
-pub(crate) struct Measurement {
-    pub(crate) figures: &'static [Figure],
-    pub(crate) measure: fn(&Options) -> Vec<f64>,
-    /// The same of keepalived, as far as it has such a thing.
-    pub(crate) keepalived: Option<fn(&Options) -> Vec<f64>>,
-}
-
-impl Measurement {
-    /// Of many resources one run says as much as several of one.
-    fn is_of_many(&self) -> bool {
-        self.figures.iter().any(|figure| figure.name.contains("{N}"))
-    }
-}
 
 fn measurements() -> impl Iterator<Item = &'static Measurement> {
     [failover::MEASUREMENTS, costs::MEASUREMENTS, programs::MEASUREMENTS, overload::MEASUREMENTS, start::MEASUREMENTS]
@@ -177,10 +154,13 @@ fn measure(options: &Options, table: &Table, at: usize, measurement: &Measuremen
 fn make(options: &Options, at: usize) {
     let measurement = measurements().nth(at).expect("a measurement");
     let values = match options.columns.last() {
-        Some((_, Measured::Keepalived)) => (measurement.keepalived.expect("it has such a thing"))(options),
+        Some((_, Measured::Keepalived)) => (measurement.keepalived.expect("it has such a thing"))(&Many {
+            resources: options.resources,
+            watch: options.watch,
+        }),
         _ => {
             assert!(hastmon().exists() && hastmonctl().exists(), "{} is no program", hastmon().display());
-            (measurement.measure)(options)
+            (measurement.measure)(&Many { resources: options.resources, watch: options.watch })
         }
     };
     values.iter().for_each(|value| println!("{value}"));

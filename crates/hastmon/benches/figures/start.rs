@@ -8,7 +8,7 @@ use std::time::Duration;
 use rustix::process::Signal;
 
 use crate::cluster::{cheap, median, ms_since, plan, status_is_answered};
-use crate::run::{Figure, Measurement, Options};
+use crate::figure::{Figure, Many, Measurement};
 use crate::support::lab::{hastmon, hastmonctl};
 use crate::support::process::signal;
 use crate::support::time::{now_ns, pause};
@@ -44,7 +44,7 @@ pub(crate) const MEASUREMENTS: &[Measurement] = &[
     },
     Measurement {
         figures: &[Figure { name: "start: the same with {N} resources", unit: "ms", goal: None }],
-        measure: |options: &Options| vec![daemon(options.resources)],
+        measure: |options: &Many| vec![daemon(options.resources)],
         keepalived: None,
     },
 ];
