@@ -81,12 +81,12 @@ impl World {
         }
     }
 
-    /// The file of a host is two changes or more from the voters on some disk. Its record alone keeps it from voting with a majority that has no node in
-    /// common with one of those.
+    /// The file of a host is two changes or more from the voters on some disk, or has one of two, either of which may go on alone. Its record alone
+    /// keeps it from voting with a majority that has no node in common with one of those.
     fn is_far_ahead(&self, host: HostId, resource: ResourceId) -> bool {
         let file = Voters::of(&self.kernel.host(host).config.resources[0]);
         let mut records = self.kernel.hosts.iter().filter_map(|host| host.disk.files[resource.0].record.as_ref());
-        records.any(|record| record.voters.difference(&file).len() > 1)
+        records.any(|record| record.voters.difference(&file).len() > 1 || (record.voters.len(), file.len()) == (2, 1))
     }
 
     /// A voter without its record waits by its own file or by the candidate's. Both have shorter times than it has promised, though the manual has them
