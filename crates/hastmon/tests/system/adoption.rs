@@ -347,6 +347,7 @@ fn what_a_worker_does_under_a_frozen_daemon_is_in_the_history_of_the_next_one() 
     lab.wait_status("b", "primary", "run");
     lab.kill("a");
     lab.start("a");
+    lab.role("a", "secondary");
     lab.wait_status("a", "secondary", "stopped");
     for words in ["the lease is lost", "from stopping to stopped"] {
         wait_for(words, || lab.ctl_history("a", &[]).matches(words).count() == 1);
@@ -365,5 +366,5 @@ fn without_a_daemon_a_stop_that_fails_is_tried_on_until_the_next_daemon_does_tha
     lab.start("a");
     wait_for("it makes way", || !process::alive(worker));
     lab.as_usual("a", "stop");
-    lab.wait_status("a", "secondary", "stopped");
+    lab.wait_stopped("a");
 }

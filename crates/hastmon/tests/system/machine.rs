@@ -537,14 +537,13 @@ fn what_could_not_be_stopped_is_noted_though_the_note_had_made_room_on_a_full_di
         return;
     }
     let lab = runs_on_a_small_disk();
-    let worker = lab.worker("a", PRIMARY).unwrap();
     fill(&disk(&lab));
     // The disk is there for as long as something of it is open.
     let disk = fs::File::open(disk(&lab)).unwrap();
     lab.may_overlap();
     lab.before("a", "stop", "exit 1");
     lab.kill("a");
-    wait_for("the worker has given up", || !process::alive(worker));
+    lab.wait_call("a", "stop res", 3);
     let note = rustix::fs::statat(&disk, "pid.res~runs", rustix::fs::AtFlags::empty());
     assert!(note.is_ok_and(|note| note.st_size > 0), "{}", lab.log_text("a"));
 }
