@@ -165,6 +165,11 @@ impl Guardian {
         self.runner.permit()
     }
 
+    /// The epoch under which its hooks run. While the next daemon asks for a new one that is the one before, under which a `start` may still wait in line.
+    pub const fn epoch(&self) -> Option<u64> {
+        self.runner.epoch
+    }
+
     /// The settings in force.
     pub fn resource(&self) -> &Resource {
         &self.charge.resource
@@ -304,10 +309,7 @@ impl Guardian {
         let old = core::mem::replace(&mut self.will.state, new);
         self.account.deeds.push(deed);
         if let (State::Run, Daemon::There, Some(end)) = (old, self.daemon, self.runner.expired(self.now)) {
-            self.tell_deed(Event::LeaseLost {
-                epoch: self.permit().and_then(|permit| permit.epoch),
-                late: self.now.since(end),
-            });
+            self.tell_deed(Event::LeaseLost { epoch: self.epoch(), late: self.now.since(end) });
         }
         if old != new {
             self.tell_deed(Event::StateChanged { old, new });

@@ -123,7 +123,7 @@ impl WorkerProcess {
             return;
         }
         let (now, clock, permit) = (kernel.now, kernel.clock(self.host), self.core.permit());
-        let (epoch, is_forced) = (permit.and_then(|permit| permit.epoch), self.is_forced);
+        let (epoch, is_forced) = (self.core.epoch(), self.is_forced);
         if !is_forced && (epoch.is_none() || permit.is_none_or(|permit| clock >= permit.until)) {
             kernel.exclusion_of(self.resource).violate(now, "a start outside of the lease");
         }

@@ -64,6 +64,8 @@ pub(crate) struct Runner {
     /// Those of the configuration.
     limits: Limits,
     permit: Option<Permit>,
+    /// The last one that a permit has named.
+    pub(super) epoch: Option<u64>,
     stage: Stage,
     /// There is no time for a clean `stop`.
     in_haste: bool,
@@ -93,6 +95,7 @@ impl Runner {
     /// The lender waits no longer than it has promised, whatever the file says by now.
     pub(crate) fn set_permit(&mut self, permit: Option<Permit>) {
         self.permit = permit;
+        self.epoch = permit.and_then(|permit| permit.epoch.or(self.epoch));
         self.hooks.set_limits(permit.map_or(self.limits, |permit| self.limits.ending_within(permit.budget.span)));
     }
 

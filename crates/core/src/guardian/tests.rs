@@ -340,3 +340,13 @@ fn without_a_daemon_a_stop_is_tried_on_until_it_works_or_the_next_daemon_comes_o
         assert!(bench.has_exited());
     }
 }
+
+#[test]
+fn a_start_that_waits_in_line_keeps_its_epoch_while_the_next_daemon_asks_for_a_new_one() {
+    let mut bench = Bench::new(waits());
+    bench.brief(s(3), vec![run(Hook::Connect), run(Hook::Start)]);
+    bench.give(Input::DaemonGone);
+    bench.give(Input::Brief(Brief { permit: Some(Permit { epoch: None, ..permit(s(3)) }), ..Brief::default() }));
+    bench.ends(Hook::Connect, 0);
+    assert_eq!((bench.hooks().pop(), bench.guardian.epoch()), (Some(Hook::Start), Some(4)));
+}

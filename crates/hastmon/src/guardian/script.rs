@@ -250,7 +250,7 @@ impl Scripts {
             prepare((&resource.exec, &resource.name), &self.node, self.role, (call.hook.name(), limit), &call.reason)?;
         command
             .args(call.hook.arguments(&resource.name))
-            .envs(guardian.permit().and_then(|permit| permit.epoch).map(|epoch| ("HASTMON_EPOCH", epoch.to_string())))
+            .envs(guardian.epoch().map(|epoch| ("HASTMON_EPOCH", epoch.to_string())))
             .env(MARK, mark.unwrap_or_default())
             // A worker's own is nothing to read, either, and need not be opened for each call.
             .stdin(Stdio::inherit())
