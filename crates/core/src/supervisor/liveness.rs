@@ -65,7 +65,8 @@ impl Supervisor {
         let latest = &self.latest;
         // One that has no process yet runs nothing, and another one in its place would wait again.
         let since = self.silent_since().filter(|_| latest.is_started && !latest.is_doubted && !latest.is_killed)?;
-        let has_begun = latest.tenure.as_ref()?.base.ward.has_begun();
+        let ward = &latest.tenure.as_ref()?.base.ward;
+        let has_begun = ward.has_begun();
         let long = (self.worker_silence_limit() * LONG_TIMES).max(MIN_LONG);
         if !latest.acts_as_primary || self.is_legacy() {
             return has_begun.then(|| (since + long).max(latest.spared_until));
@@ -84,8 +85,13 @@ impl Supervisor {
             (limit, early) = (limit.max(orphan::longest_wait(&script) + MIN_REPLACE), FOR_EVER);
         }
         let may_run = latest.state() != Some(State::Stopped);
-        let end = self.lease_until.filter(|until| may_run && since <= *until + grace && latest.excused_until < *until);
-        let end = end.map(|until| (until - heartbeat / EARLY_PARTS).max(early).min(until.max(since) + grace));
+        let end = self.lease_until.filter(|until| may_run && latest.excused_until < *until).and_then(|until| {
+            if since <= until + grace {
+                return Some((until - heartbeat / EARLY_PARTS).max(early).min(until.max(since) + grace));
+            }
+            // This daemon was late with its question. The guardian would have told of the end of its permit unasked.
+            (has_begun && !ward.has_spoken_since(until)).then(|| since + grace.max(MIN_REPLACE / 2))
+        });
         (!is_off(Rule::ReplaceFrozen)).then(|| end.unwrap_or(FOR_EVER).min(since + limit).max(latest.spared_until))
     }
 

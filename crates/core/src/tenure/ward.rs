@@ -56,6 +56,10 @@ impl Ward {
         self.spoke.is_some()
     }
 
+    pub(crate) fn has_spoken_since(&self, at: Instant) -> bool {
+        self.spoke.is_some_and(|spoke| spoke >= at)
+    }
+
     /// Since when it owes an answer.
     pub(crate) fn silent_since(&self) -> Option<Instant> {
         Some(self.unanswered.front()?.at.max(self.spoke.unwrap_or_default()))

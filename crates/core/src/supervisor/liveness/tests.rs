@@ -150,3 +150,13 @@ fn one_that_says_nothing_for_heartbeats_is_told_once_and_so_is_its_return() {
         assert_eq!(net.resource(at, "r").stuck_for(net.now), None);
     }
 }
+
+#[test]
+fn a_frozen_worker_is_replaced_in_time_though_the_daemon_has_slept_past_the_end_of_the_lease() {
+    let mut net = Net::calm(&["r"]);
+    net.freeze(A, "r");
+    net.cut_off(A);
+    net.now = net.permit_ends("r") + ms(150);
+    assert_eq!(net.until(s(11), |net| is_killed(net, A)), ms(250));
+    net.until(ms(250), |net| !net.runs(A, "r"));
+}
