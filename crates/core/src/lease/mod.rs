@@ -41,6 +41,7 @@
 //!
 //! **Two nodes.** One is turned off, and its vote counted as given, only by a daemon that has heard it say that it has the same two in force, and no
 //! others before it, since the file here last had other nodes ([`counts`]). That one has ended counts only at a node that has no more than two in force.
+//! A node that was turned off as one of more has given no vote, whatever the file says later: it comes back with the nodes that it had.
 //!
 //! **From two nodes to three.** Of two either may go on alone, by a fence script or because the other has said that it ends, so the one that has a third in its file and that third are no majority
 //! that meets it. A node takes that step only when the other one has said that it has the new voters, too; and a node that says so stands in for

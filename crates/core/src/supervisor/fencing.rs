@@ -44,11 +44,21 @@ impl Supervisor {
 
     /// The other one of two nodes, when it has not been heard to count the same two. It could come back and win with a third one, or alone. So its vote
     /// does not count as given when it is off, and to turn it off would gain nothing.
-    pub(super) fn unsure_partner(&self) -> Option<&str> {
+    fn unsure_partner(&self) -> Option<&str> {
         let voters = self.voters_in_force().filter(|voters| is_pair(voters.len()))?;
         voters
             .iter()
             .find(|node| *node != self.peers.me() && self.next.counts.agrees(node, voters.digest()) != Some(true))
+    }
+
+    /// Two nodes are in force here, and the other one counts the same two. Only then does the fence script stand for its vote.
+    fn is_agreed_pair(&self) -> bool {
+        self.voters_in_force().is_some_and(|voters| is_pair(voters.len())) && self.unsure_partner().is_none()
+    }
+
+    /// The other one of two nodes, while it is off and this one does without its vote.
+    pub(crate) fn partner_off(&self) -> Option<&str> {
+        self.peers.fence.off().filter(|_| self.peers.fence.turned_off().is_none() || self.is_agreed_pair())
     }
 
     /// Why the other one of two nodes would not be turned off for its silence.
@@ -111,17 +121,20 @@ impl Supervisor {
         calls.iter().for_each(|node| cx.common.rivals.note_call(cx.now, node));
         cx.out.extend(calls.into_iter().map(|node| Action::Fence { resource: resource(), node }));
         cx.out.extend(back.into_iter().map(|node| Action::EndFence { resource: resource(), node }));
-        again.into_iter().for_each(|(node, epoch)| self.in_role(cx, |tenure| tenure.on_fenced(node, epoch)));
+        again.into_iter().for_each(|(node, epoch)| self.tell_off(cx, node, epoch));
         off.into_iter().for_each(|(node, epoch)| self.on_off(cx, node, epoch));
+    }
+
+    fn tell_off(&mut self, cx: &mut Context<'_>, node: String, epoch: u64) {
+        let is_one_of_two = self.is_agreed_pair();
+        self.in_role(cx, |tenure| tenure.on_fenced(node, epoch, is_one_of_two));
     }
 
     /// A node is off, for certain.
     fn on_off(&mut self, cx: &mut Context<'_>, node: String, epoch: u64) {
         self.event(cx, Event::Fenced { node: node.clone() });
         self.peers.free_fenced(cx, &self.settings, &node, epoch);
-        if self.unsure_partner().is_none() {
-            self.in_role(cx, |tenure| tenure.on_fenced(node.clone(), epoch));
-        }
+        self.tell_off(cx, node.clone(), epoch);
         self.on_freed(cx, Freed::Fenced(node), false);
     }
 

@@ -186,7 +186,7 @@ impl Supervisor {
                     self.on_lease_free(cx, reserve);
                 }
             }
-            News::Left { node, epoch } => self.in_role(cx, |tenure| tenure.on_fenced(node, epoch)),
+            News::Left { node, epoch } => self.in_role(cx, |tenure| tenure.on_fenced(node, epoch, true)),
             News::Wanted { node } => self.on_wanted(cx, conn, node),
             News::Outranked { node, priority } => self.yield_to(cx, node, priority),
             News::Nothing => {}

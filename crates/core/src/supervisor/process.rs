@@ -110,8 +110,7 @@ impl Supervisor {
         self.latest = Latest::new(cx.now, self.started(), role == Role::Primary);
         let voters_before = self.voters_of_lease(cx.now);
         let stood_for = self.next.stood_for.as_deref().filter(|_| role == Role::Primary);
-        let is_unsure = |node: &&str| self.peers.fence.turned_off() == Some(node) && self.unsure_partner().is_some();
-        let off = self.peers.fence.off().filter(|node| !is_unsure(node)).map(|node| Unasked::Off(node.to_string()));
+        let off = self.partner_off().map(|node| Unasked::Off(node.to_string()));
         let lease = (!self.is_legacy()).then(|| LeasePart {
             grant: self.next.grant.take().filter(|_| role == Role::Primary),
             keep_until: self.lease_until.filter(|_| role == Role::Primary || self.ends.left_running.is_some()),

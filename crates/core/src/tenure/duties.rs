@@ -72,9 +72,9 @@ impl Tenure {
         self.with_members(Members::bridge);
     }
 
-    /// A node is off, which has held this epoch at most.
-    pub fn on_fenced(&mut self, node: String, epoch: u64) {
-        self.with_members(|members, now, base| members.on_fenced(now, base, node, epoch));
+    /// A node is off, which has held this epoch at most. `is_one_of_two`: its own vote counts as given.
+    pub fn on_fenced(&mut self, node: String, epoch: u64, is_one_of_two: bool) {
+        self.with_members(|members, now, base| members.on_fenced(now, base, node, epoch, is_one_of_two));
     }
 
     /// The daemon ends, and with it the vote of this node. The lease of the other one of two must have an epoch above `highest`.

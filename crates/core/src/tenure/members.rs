@@ -102,7 +102,7 @@ pub struct Members {
     given_back: Option<Over>,
     /// Those of the configuration, when the lease that is held still counts others.
     new_voters: Option<Voters>,
-    /// It is off, or has said that it ends. Its daemon may answer for a moment more.
+    /// Of two nodes the other one: it is off, or has said that it ends. Its daemon may answer for a moment more.
     left: Option<String>,
     /// Of two nodes that turn each other off the other one, which keeps its vote for the lease that is held here.
     kept_by: Option<String>,
@@ -554,22 +554,25 @@ impl Members {
                 // The voters take them into force with that, also for the next daemon here.
                 self.next_beat = now;
             }
+            self.left.take_if(|_| next.voters() != self.claim.voters());
             (self.claim, self.new_voters) = (next, None);
         }
     }
 
-    /// A node is off for certain: whoever has voted for it is told, and votes are asked for at once.
-    pub(crate) fn on_fenced(&mut self, now: Instant, base: &mut Base, node: String, epoch: u64) {
+    /// A node is off for certain: whoever has voted for it is told, and votes are asked for at once. `is_one_of_two`: its own vote counts as given.
+    pub(crate) fn on_fenced(&mut self, now: Instant, base: &mut Base, node: String, epoch: u64, is_one_of_two: bool) {
         self.tell_all(base, &Said::Fenced { node: node.clone(), epoch });
         self.claim.note_epoch(epoch);
-        self.stand_in_for(Unasked::Off(node));
+        if is_one_of_two {
+            self.stand_in_for(Unasked::Off(node));
+        }
         self.ask_now(now);
     }
 
     /// The vote of the other node counts as given, unless it has had other voters in force: with a third one it could win when it is back.
     fn stand_in_for(&mut self, other: Unasked) {
         let is_same = self.counts.agrees(other.node(), self.claim.voters().digest()) != Some(false);
-        if is_same && !self.tells_of_a_third() {
+        if is_pair(self.claim.voters().len()) && is_same && !self.tells_of_a_third() {
             self.claim.stand_in_for(other.node().to_string());
             match other {
                 Unasked::Off(node) => self.left = Some(node),

@@ -54,7 +54,7 @@ impl Order {
             Self::Complain { released } => tenure.complain(released),
             Self::HandOver(to) => tenure.switch_over(to),
             Self::Force => tenure.force(),
-            Self::Fenced { node, epoch } => tenure.on_fenced(node, epoch),
+            Self::Fenced { node, epoch } => tenure.on_fenced(node, epoch, true),
         }
     }
 }

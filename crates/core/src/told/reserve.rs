@@ -96,7 +96,7 @@ pub(crate) fn needed(supervisor: &Supervisor) -> u32 {
 
 /// Of two nodes the other one, while it is off and this one does without its vote.
 pub(crate) fn off(supervisor: &Supervisor) -> Option<&str> {
-    supervisor.peers().fence.off().filter(|_| is_pair(supervisor.settings().nodes.len()))
+    supervisor.partner_off().filter(|_| is_pair(supervisor.settings().nodes.len()))
 }
 
 /// What there is; nothing where no worker looks at the others.

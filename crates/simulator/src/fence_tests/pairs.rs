@@ -348,6 +348,30 @@ fn a_witness_that_only_one_of_two_hosts_has_dropped_makes_no_second_majority() {
     }
 }
 
+/// It comes back with three nodes in its file, and wins with the third.
+#[test]
+fn a_host_that_was_turned_off_as_one_of_three_has_not_given_its_vote_as_one_of_two() {
+    let cluster = Cluster { fence: Some(FENCE), ..Cluster::new(&THREE).with_lease() };
+    for seed in 0..SEEDS {
+        let mut world = running(seed);
+        // It waits for its turn, and so stays a standby.
+        world.apply(Fault::Crowd(B, true));
+        world.apply(Fault::PowerLoss(A));
+        world.until(BEAT * 20, "a is fenced", |world| !fenced(world).is_empty());
+        world.run_for(BEAT);
+        world.apply(Fault::Voters(B, 1, Box::new(cluster.config_with(B.0, |node| node < 2))));
+        world.run_for(BEAT);
+        assert_eq!(world.voters_in_force(B).unwrap(), ["a", "b"], "seed {seed}");
+        world.isolate(B);
+        world.run_for(BEAT * 5);
+        world.apply(Fault::Boot(A));
+        world.apply(Fault::Crowd(B, false));
+        world.run_for(BEAT * 30);
+        never_twice(&world);
+        assert!(world.runs_on(A), "seed {seed}");
+    }
+}
+
 #[test]
 fn a_standby_that_has_dropped_the_witness_first_promises_no_takeover() {
     let mut cluster = Cluster::new(&THREE).with_lease();
