@@ -208,6 +208,7 @@ fn whatever_goes_wrong_within_the_rule_it_never_runs_twice() {
         seed: 0,
         threads: 2,
         weather: Weather::Rule,
+        only_mixed: false,
         trace: false,
         mutation: None,
         resources: None,
@@ -223,6 +224,7 @@ fn whatever_goes_wrong_one_node_runs_it_when_that_is_over() {
         seed: 0,
         threads: 2,
         weather: Weather::Beyond,
+        only_mixed: false,
         trace: false,
         mutation: None,
         resources: None,
@@ -233,8 +235,16 @@ fn whatever_goes_wrong_one_node_runs_it_when_that_is_over() {
 
 #[test]
 fn on_ordinary_days_nothing_is_interrupted_without_need() {
-    let plan =
-        Plan { hours: 1.0, seed: 0, threads: 2, weather: Weather::Fair, trace: false, mutation: None, resources: None };
+    let plan = Plan {
+        hours: 1.0,
+        seed: 0,
+        threads: 2,
+        weather: Weather::Fair,
+        only_mixed: false,
+        trace: false,
+        mutation: None,
+        resources: None,
+    };
     assert_eq!(proof::many(&plan).broken, None);
 }
 

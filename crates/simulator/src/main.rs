@@ -69,12 +69,13 @@ use kernel::faults::Weather;
 use proof::Plan;
 
 const USAGE: &str = "\
-usage: hastmon-simulator [--hours N] [--seed S] [--threads N] [--fair | --beyond] [--resources N] [--trace]
+usage: hastmon-simulator [--hours N] [--seed S] [--threads N] [--fair | --beyond] [--mixed] [--resources N] [--trace]
   --hours N    simulate N cluster hours (10)
   --seed S     the first run has the seed S, the next one S + 1 (a fresh one)
   --threads N  at the same time (one for each processor)
   --fair       maintenance, and one fault at a time: nothing is interrupted for longer than the manual says
   --beyond     with faults that the lease cannot help: two primaries are counted, and no failure
+  --mixed      only the seeds with a fence script and wrong files at once (one in 28)
   --resources N  in each storm without a fence script (one; in a tenth two or three)
   --trace      only the run with the seed S, with all that happens
   --mutation R with the rule R switched off: two primaries must be found, and none with it; R+S: both off; R,S: first R, then S;
@@ -96,6 +97,7 @@ fn plan(mut args: impl Iterator<Item = String>) -> Result<Plan, String> {
         seed: RandomState::new().hash_one("seed") >> 32,
         threads: available_parallelism().map_or(1, NonZero::get),
         weather: Weather::Rule,
+        only_mixed: false,
         trace: false,
         mutation: None,
         resources: None,
@@ -111,6 +113,7 @@ fn plan(mut args: impl Iterator<Item = String>) -> Result<Plan, String> {
             "--mutation" => plan.mutation = Some(number()?),
             "--fair" => plan.weather = Weather::Fair,
             "--beyond" => plan.weather = Weather::Beyond,
+            "--mixed" => plan.only_mixed = true,
             "--trace" => plan.trace = true,
             _ => return Err(format!("{arg}: not known")),
         }

@@ -273,6 +273,8 @@ pub(crate) struct Plan {
     pub(crate) threads: usize,
     pub(crate) weather: Weather,
     pub(crate) resources: Option<NonZero<usize>>,
+    /// Only those seeds whose storms have a fence script and changing nodes at once: few, and the hardest.
+    pub(crate) only_mixed: bool,
     pub(crate) trace: bool,
     pub(crate) mutation: Option<String>,
 }
@@ -422,6 +424,9 @@ pub(crate) fn many(plan: &Plan) -> Summary {
                 }
             }
             let seed = next.fetch_add(1, Ordering::Relaxed);
+            if plan.only_mixed && !random_storm(seed, plan.weather).mixes_fences_and_files() {
+                continue;
+            }
             SEED.set(seed);
             let (_, outcome) = one(seed, plan.weather, plan.resources, Detail::Off);
             summary.lock().unwrap().add(seed, outcome, plan);

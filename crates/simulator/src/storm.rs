@@ -303,6 +303,11 @@ impl Storm {
         all.into_iter().map(&mut mood).collect()
     }
 
+    /// Hosts are turned off while their files name other nodes.
+    pub(crate) const fn mixes_fences_and_files(&self) -> bool {
+        self.is_mixed && self.fences.is_some() && self.files.is_some()
+    }
+
     /// Votes may be kept for a node that never comes back, or be lost with a record.
     const fn keeps_votes(&self) -> bool {
         self.pauses.is_some() || self.fences.is_some()
