@@ -10,6 +10,7 @@ use alloc::vec::Vec;
 
 use crate::config::Config;
 use crate::event::Event;
+use crate::hooks::Exit;
 use crate::rate_limit::RateLimit;
 use crate::succession::{Earlier, Found};
 use crate::supervisor::{Common, Context, Supervisor, WorkerExit};
@@ -210,18 +211,14 @@ impl Daemon {
             Input::HeardOut(id) => self.of(pass, id, |supervisor, cx| supervisor.on_heard_out(cx, id)),
             Input::FenceLooked { resource, node, cut_off } => {
                 if cut_off.is_some() {
-                    self.common.rivals.end_call(now, &node);
+                    self.common.rivals.end_call(now, &resource, &node, false);
                 }
                 self.named(pass, &resource, |supervisor, cx| supervisor.on_fence_looked(cx, node, cut_off));
             }
             Input::FenceExited { resource, node, exit, output } => {
-                self.common.rivals.end_call(now, &node);
-                let mut is_off = false;
-                self.named(pass, &resource, |supervisor, cx| {
-                    is_off = supervisor.on_fence_exited(cx, node, exit, output);
-                });
-                // Once: a dead host may have held a thousand.
-                if is_off {
+                let counts_for_all = self.common.rivals.end_call(now, &resource, &node, exit == Exit::Code(0));
+                self.named(pass, &resource, |supervisor, cx| supervisor.on_fence_exited(cx, node, exit, output));
+                if counts_for_all {
                     self.each(pass, |supervisor, cx| supervisor.mind_fence(cx));
                 }
             }
@@ -350,6 +347,7 @@ impl Daemon {
 
     /// Another node has answered over a link.
     fn on_answer(&mut self, pass: &mut Pass<'_>, link: LinkId, message: &List) {
+        self.common.links.node(link).into_iter().for_each(|node| self.common.rivals.note_heard(pass.now, node));
         for (id, began, echo) in self.common.links.on_said(pass.now, link, message, pass.out) {
             self.calmly(pass, id, |supervisor, cx| {
                 if echo != Echo::Other {

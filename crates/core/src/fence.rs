@@ -15,13 +15,14 @@ use crate::lease::{Voters, with_drift};
 use crate::pair::{STEP_BEATS, head_start, is_fenced_pair, is_pair};
 use crate::time::{Duration, Instant};
 use crate::timing::terms;
+use crate::types::Role;
 use crate::wire::peer::Heard;
 
 pub(crate) mod missed;
 pub(crate) mod rivals;
 
 pub use missed::Missed;
-use rivals::Rivals;
+use rivals::{CallStage, Rivals};
 
 /// After a call that failed there is a pause, twice as long each time: what a switch that restarts takes, and no more lines in the log than are read.
 const FIRST_PAUSE: Duration = Duration::from_secs(5);
@@ -114,6 +115,8 @@ struct Other {
     is_known: bool,
     /// It has ended in order, and nothing of it was heard since: it runs nothing.
     has_left: bool,
+    /// It has the role init and keeps its vote, by its last answer. It turns nobody off, and has no tenure that would say a last word.
+    only_votes: bool,
     /// It has the vote of this node for this epoch, or had it until that ran out, and has not given it back.
     epoch: Option<u64>,
     /// For how long it asked.
@@ -137,6 +140,8 @@ impl Other {
 #[derive(Debug)]
 struct Job {
     epoch: u64,
+    /// When it was found to be gone.
+    since: Instant,
     stage: Stage,
     /// Calls that have failed.
     failed: u32,
@@ -184,6 +189,16 @@ pub(crate) struct View<'a> {
 }
 
 impl View<'_> {
+    /// Whether the script runs for a node, or has just failed, for any resource that shares it.
+    fn is_called(&self, now: Instant, node: &str) -> bool {
+        let heartbeat = self.settings.heartbeat_interval;
+        self.rivals.call(self.settings, node).is_some_and(|call| match call.stage {
+            CallStage::Runs => now.since(call.began) <= self.settings.fence_timeout + heartbeat,
+            CallStage::Failed(at) => now.since(at) <= heartbeat * STEP_BEATS,
+            CallStage::Off(_) => false,
+        })
+    }
+
     /// What the others say of a node.
     fn missed(&self, node: &str) -> Option<&MissedBy> {
         self.testimony?.missed.get(node)
@@ -247,7 +262,7 @@ impl Fence {
 
     /// Its tenure beats to this node, or says that it ends.
     pub(crate) fn note_end(&mut self, node: &str, has_left: bool) {
-        self.others.get_mut(node).into_iter().for_each(|other| other.has_left = has_left);
+        self.others.get_mut(node).into_iter().for_each(|other| (other.has_left, other.only_votes) = (has_left, false));
     }
 
     /// It has got the vote of this node.
@@ -270,6 +285,11 @@ impl Fence {
         self.others.iter_mut().filter(|(node, _)| is_refused_by(node)).for_each(|(_, other)| other.heard = now);
     }
 
+    /// The daemon of a node was heard then, for another resource or too late for this one: its host lives.
+    pub(crate) fn note_life(&mut self, at: Instant, node: &str) {
+        self.others.get_mut(node).into_iter().for_each(|other| other.heard = other.heard.max(at));
+    }
+
     /// The tenure has had a turn. When others have answered is true however old it is.
     pub(crate) fn note_answers<'a>(
         &mut self,
@@ -277,7 +297,14 @@ impl Fence {
         settings: &Resource,
         others: impl Iterator<Item = Witness<'a>>,
     ) {
-        others.for_each(|other| self.heard(other.answered, other.node, false));
+        for Witness { node, answered, heard, .. } in others {
+            if let Some((other, heard)) =
+                self.others.get_mut(node).filter(|other| other.answered <= answered).zip(heard)
+            {
+                other.only_votes = heard.role == Role::Init && heard.bound_kept;
+            }
+            self.heard(answered, node, false);
+        }
         // The first one may have waited long for the tenure of the daemon before, which alone has heard the answers meanwhile.
         if self.told == Instant::default() {
             self.wake(now);
@@ -360,17 +387,14 @@ impl Fence {
                 let due = now + self.delay(view, node);
                 let slot = is_pair(view.voters.len()).then(|| (due, head_start(view.settings) * 2));
                 let (stage, told_of) = (Stage::Due(due), Told::default());
-                self.jobs
-                    .insert(node.to_string(), Job { epoch, stage, failed: 0, told: now, called: None, told_of, slot });
+                self.jobs.insert(
+                    node.to_string(),
+                    Job { epoch, since: now, stage, failed: 0, told: now, called: None, told_of, slot },
+                );
             }
         }
-        let keys = self.jobs.keys();
-        let just_off: Vec<String> = keys.filter(|node| self.is_just_off(view.rivals, node)).cloned().collect();
-        let is_called = |node: &str| {
-            let (called, failed) = (view.rivals.called_at(node), view.rivals.failed_at(node));
-            called.is_some_and(|at| now.since(at) <= view.settings.fence_timeout + view.settings.heartbeat_interval)
-                || failed.is_some_and(|at| now.since(at) <= view.settings.heartbeat_interval * STEP_BEATS)
-        };
+        let just_off = self.jobs.iter().filter(|(node, job)| self.is_just_off(view, node, job));
+        let just_off: Vec<String> = just_off.map(|(node, _)| node.clone()).collect();
         let mut decision = Decision::default();
         for (node, job) in &mut self.jobs {
             let by = view.missed(node);
@@ -384,7 +408,7 @@ impl Fence {
                 }
                 Stage::Due(at) if now < *at => {}
                 // For another resource. If that comes to nothing, it is tried for this one as if it had been tried before.
-                Stage::Due(at) if is_called(node) => {
+                Stage::Due(at) if view.is_called(now, node) => {
                     *at = job.slot.as_mut().map_or(now + view.settings.heartbeat_interval, |slot| next_slot(now, slot));
                 }
                 // It may be by another node.
@@ -406,7 +430,8 @@ impl Fence {
         let other = self.others.get(node).filter(|_| self.is_silent(now, view.settings, node))?;
         if is_pair(view.voters.len()) {
             // Who has just begun and never heard it knows nothing of it: two nodes that are cut off would switch each other off for ever.
-            return (other.is_known && !other.has_left).then(|| other.epoch.unwrap_or_default());
+            let is_harmless = other.has_left || (view.is_holder && other.only_votes);
+            return (other.is_known && !is_harmless).then(|| other.epoch.unwrap_or_default());
         }
         let by = view.missed(node);
         let epoch = other.epoch.into_iter().chain(by.map(|by| by.epoch).filter(|epoch| *epoch > 0)).max()?;
@@ -423,18 +448,26 @@ impl Fence {
         self.is_silent(now, view.settings, node) && (is_pair(view.voters.len()) || may_miss >= view.voters.majority())
     }
 
-    /// Another resource has had it turned off, and nothing was heard of it since.
-    pub(crate) fn is_just_off(&self, rivals: &Rivals, node: &str) -> bool {
-        rivals.off_at(node).is_some_and(|at| self.others.get(node).is_some_and(|other| other.heard < at))
+    /// Another resource has had it turned off, and nothing was heard of it since. Of more than two it may have come back unheard, won a new lease, and
+    /// be missed for that one: this takes a whole lease from the call.
+    fn is_just_off(&self, view: &View<'_>, node: &str, job: &Job) -> bool {
+        let Some((call, other)) = view.rivals.call(view.settings, node).zip(self.others.get(node)) else {
+            return false;
+        };
+        let is_same_loss = is_pair(view.voters.len()) || job.since <= call.began + view.settings.lease;
+        is_same_loss && matches!(call.stage, CallStage::Off(at) if other.heard < at)
     }
 
     fn delay(&self, view: &View<'_>, node: &str) -> Duration {
+        let goes_first = view.rivals.goes_first(view.me, node);
         if !is_pair(view.voters.len()) {
-            return view.settings.heartbeat_interval * STEP_BEATS * if view.is_holder { 0 } else { view.rank };
+            // It may have this host turned off for a resource of these two alone.
+            let its_turn = head_start(view.settings) * u32::from(goes_first == Some(false));
+            return its_turn
+                + view.settings.heartbeat_interval * STEP_BEATS * if view.is_holder { 0 } else { view.rank };
         }
         let holds = self.others.get(node).is_some_and(|other| other.epoch.is_some());
-        let steps = match (view.rivals.goes_first(view.me, node), holds, view.is_holder) {
-            _ if self.is_just_off(view.rivals, node) => 0,
+        let steps = match (goes_first, holds, view.is_holder) {
             // For all that it may run, or either would turn the other one off for something else.
             (Some(is_first), ..) => u32::from(!is_first),
             (None, false, true) => 0,

@@ -40,9 +40,11 @@ pub(crate) struct Cluster {
     pub(crate) drift_ppm: i64,
     /// What the file says of the fence script, if there is one.
     pub(crate) fence: Option<&'static str>,
+    /// One call of it counts for all resources.
+    pub(crate) fence_shared: bool,
     /// The file has `node` lines, and its defaults: what is said above of times, roles and priorities does not count.
     pub(crate) lines: bool,
-    /// How many there are, all alike. More than one only with the lease, and without `fence` and `lines`.
+    /// How many there are, all alike. More than one only with the lease, and without `lines`.
     pub(crate) resources: usize,
 }
 
@@ -81,6 +83,7 @@ impl Cluster {
             delay: (Duration::from_micros(50), Duration::from_millis(2)),
             drift_ppm: 0,
             fence: None,
+            fence_shared: false,
             lines: false,
             resources: 1,
         }
@@ -133,6 +136,7 @@ impl Cluster {
             ms(self.hook_timeout),
         );
         text += self.fence.unwrap_or_default();
+        text += if self.fence_shared { " fence_shared on\n" } else { "" };
         if let Some(limit) = self.kill_timeout {
             let _ = writeln!(text, " kill_timeout {}", ms(limit));
         }

@@ -22,7 +22,6 @@ use hastmon_core::wire::session::Answer;
 use self::links::Links;
 use self::originals::Originals;
 use crate::agenda::Time;
-use crate::kernel::host::RESOURCE;
 use crate::kernel::ids::{HostId, Pid, ResourceId};
 use crate::kernel::network::EndId;
 use crate::kernel::{Happening, Kernel};
@@ -135,16 +134,14 @@ impl DaemonProcess {
                 let began = self.checks.remove(&id)?;
                 Some(Input::Checked(vec![Checked { id, exit, took: kernel.now - began, output: Vec::new() }]))
             }
-            Happening::FenceBegins(node) => {
-                let resource = RESOURCE.to_string();
-                Some(Input::FenceLooked { resource, node, cut_off: None })
-            }
-            Happening::FenceExited(node, exit) => {
+            Happening::FenceBegins(of, node) => Some(Input::FenceLooked { resource: of.name(), node, cut_off: None }),
+            Happening::FenceExited(of, node, exit) => {
                 // Of two hosts, the one that is left may not have heard of the last epochs of the one that is off.
                 let nodes = self.core.resources().first().map_or(0, |resource| resource.settings().nodes.len());
-                kernel.exclusion.epochs_excused |= exit == Exit::Code(0) && nodes == 2;
-                let resource = RESOURCE.to_string();
-                Some(Input::FenceExited { resource, node, exit, output: Vec::new() })
+                for resource in kernel.resources() {
+                    kernel.exclusion_of(resource).epochs_excused |= exit == Exit::Code(0) && nodes == 2;
+                }
+                Some(Input::FenceExited { resource: of.name(), node, exit, output: Vec::new() })
             }
             Happening::TalkDeadline(conn) => match self.callers.get(&conn) {
                 Some(Conn::Hearing(end)) => {
@@ -279,13 +276,8 @@ impl DaemonProcess {
                 kernel.tell(self.host, "daemon", || format!("writes {id}: {record:?}"));
                 kernel.write_pause(self.host, self.pid, (ResourceId::of(&record.resource), id), record);
             }
-            Action::Fence { node, .. } => {
-                kernel.soon(self.pid, Happening::FenceBegins(node.clone()));
-                let resource = &self.core.resources()[0];
-                let voters = resource.voters_in_force().expect("it has read its record");
-                kernel.run_fence(self.host, self.pid, node, (resource.settings().lease, voters));
-            }
-            Action::EndFence { node, .. } => kernel.end_fence(self.host, &node),
+            Action::Fence { resource, node } => self.fence(kernel, &resource, node),
+            Action::EndFence { resource, node } => kernel.end_fence((self.host, ResourceId::of(&resource)), &node),
             Action::StartWorker { id, charge } => self.start_worker(kernel, id, charge),
             Action::AdoptWorker(id, resource) => self.adopt_worker(kernel, id, ResourceId::of(&resource)),
             Action::Brief(id, brief) => self.brief(kernel, id, brief),
@@ -324,6 +316,13 @@ impl DaemonProcess {
             }
         }
         Life::GoesOn
+    }
+
+    fn fence(&self, kernel: &mut Kernel, name: &str, node: String) {
+        let (of, resource) = (ResourceId::of(name), self.core.resource(name).expect("it has asked"));
+        kernel.soon(self.pid, Happening::FenceBegins(of, node.clone()));
+        let voters = resource.voters_in_force().expect("it has read its record");
+        kernel.run_fence((self.host, of), self.pid, node, (resource.settings().lease, voters));
     }
 
     fn welcome(&mut self, kernel: &mut Kernel, conn: ConnId, answer: List) {

@@ -12,7 +12,9 @@ use crate::kernel::scripts::{Behaviour, Mood};
 use crate::trace::Detail;
 use crate::world::World;
 
+mod ends;
 mod pairs;
+mod several;
 
 const A: HostId = HostId(0);
 const B: HostId = HostId(1);

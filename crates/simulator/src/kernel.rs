@@ -76,9 +76,9 @@ pub(crate) enum Happening {
     TalkDeadline(ConnId),
     HookExited(u64, Exit),
     /// The fence script is called for a node.
-    FenceBegins(String),
+    FenceBegins(ResourceId, String),
     /// It has ended.
-    FenceExited(String, Exit),
+    FenceExited(ResourceId, String, Exit),
     FromWorker(WorkerId, FromWorker),
     /// There is something in the channel of a worker.
     ToWorker,

@@ -76,7 +76,7 @@ usage: hastmon-simulator [--hours N] [--seed S] [--threads N] [--fair | --beyond
   --fair       maintenance, and one fault at a time: nothing is interrupted for longer than the manual says
   --beyond     with faults that the lease cannot help: two primaries are counted, and no failure
   --mixed      only the seeds with a fence script and wrong files at once (one in 28)
-  --resources N  in each storm without a fence script (one; in a tenth two or three)
+  --resources N  in each storm (one; in a tenth two or three)
   --trace      only the run with the seed S, with all that happens
   --mutation R with the rule R switched off: two primaries must be found, and none with it; R+S: both off; R,S: first R, then S;
                all: each in turn (needs --features mutations)";

@@ -43,12 +43,14 @@ const UNWATCHED_STORMS: u64 = 30;
 const STORMS_OF_FILES: u64 = 30;
 /// In so many daemons are replaced all the time.
 const STORMS_OF_RESTARTS: u64 = 20;
-/// In so many of those without a fence script two or three resources share daemons and links.
+/// In so many two or three resources share daemons and links.
 const SHARED_STORMS: u64 = 10;
 /// In so many there is a fence script, ...
 const FENCED_STORMS: u64 = 30;
 /// ... in so many of these nothing starts before it has done its work, ...
 const REQUIRED_FENCES: u64 = 30;
+/// ... in so many one call counts for all resources, ...
+const SHARED_FENCES: u64 = 70;
 /// ... and in so many there are two hosts alone.
 const PAIRS: u64 = 30;
 /// In so many nodes come and go also where votes are kept, ...
@@ -185,7 +187,8 @@ fn random_storm(seed: u64, weather: Weather) -> Storm {
     cluster.drift_ppm = 4_970;
     cluster.spare = spare.clone();
     cluster.fence = fences.as_mut().map(|rng| if rng.percent(REQUIRED_FENCES) { REQUIRED } else { FENCE });
-    let shared = apart(seed ^ 0x5aa2_ed00, SHARED_STORMS).filter(|_| fences.is_none());
+    cluster.fence_shared = apart(seed ^ 0x05a2_ef00, SHARED_FENCES).is_some();
+    let shared = apart(seed ^ 0x5aa2_ed00, SHARED_STORMS);
     cluster.resources = shared.map_or(1, |mut rng| rng.pick(&[2, 2, 3]));
     // Where times are changed, `stop` must fit into the shorter ones as well.
     let retimes = rng.percent(50);
@@ -220,8 +223,7 @@ pub(crate) fn one(seed: u64, weather: Weather, resources: Option<NonZero<usize>>
         return (world, outcome);
     }
     let mut storm = random_storm(seed, weather);
-    storm.cluster.resources =
-        resources.filter(|_| storm.fences.is_none()).map_or(storm.cluster.resources, NonZero::get);
+    storm.cluster.resources = resources.map_or(storm.cluster.resources, NonZero::get);
     let mut world = storm.cluster.build(seed, detail);
     let beat = storm.cluster.heartbeat;
     // Who is fenced is switched on again, or an administrator comes.

@@ -253,13 +253,14 @@ impl World {
     /// A healthy holder is never fenced. Of two hosts that are cut from each other one is; and one that does not hear that a pause is over, or holds by
     /// votes alone that were kept for it during a pause; and one that has come back so lately that this could not be heard.
     fn judge_fence(&mut self, id: FenceId) {
-        let Some(target) = self.kernel.target_of_fence(id).filter(|host| !self.kernel.host(*host).paused) else {
+        let Some((target, of)) = self.kernel.target_of_fence(id).filter(|(host, _)| !self.kernel.host(*host).paused)
+        else {
             return;
         };
         let clock = self.kernel.clock(target);
-        let supervisor = self.daemon(target).and_then(|daemon| daemon.core.resources().first());
+        let supervisor = self.daemon(target).and_then(|daemon| daemon.core.resource(&of.name()));
         let heard_by = (0..self.kernel.hosts.len()).filter(|by| self.kernel.hears(HostId(*by), target)).count();
-        let caller = self.kernel.host_of_fence(id).and_then(|host| self.voters_in_force(host));
+        let caller = self.kernel.host_of_fence(id).and_then(|host| self.voters_of(host, of));
         let nodes = caller.map_or(0, |voters| voters.len());
         let holds = supervisor.is_some_and(|found| {
             nodes > 2 && heard_by + 1 > nodes / 2 && !found.is_paused() && found.holds_lease(clock)
@@ -279,6 +280,7 @@ impl World {
     }
 
     /// The nodes that vote as far as the daemon of a host is concerned.
+    #[cfg(test)]
     pub(crate) fn voters_in_force(&self, host: HostId) -> Option<Vec<String>> {
         self.voters_of(host, ResourceId::FIRST)
     }

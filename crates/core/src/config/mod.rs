@@ -157,6 +157,8 @@ pub struct Resource {
     pub fence_delay: Duration,
     /// A node whose vote has run out keeps it for who had it, until that node is back or the `fence` script has turned it off. Only where there is one.
     pub fence_required: bool,
+    /// The fence script turns a whole host off: one call counts for all resources that have the same one.
+    pub fence_shared: bool,
     /// What follows a `stop` that failed or outlived its time limit. [`StopFailure::Fence`] only where there is a `fence`.
     pub on_stop_failure: StopFailure,
     /// The path of the script that is told of its events, if there is one.

@@ -192,6 +192,7 @@ parameters![
     (FenceTimeout, "fence_timeout", SPAN, ALL_BUT_KEY, "1m", RESERVED),
     (FenceDelay, "fence_delay", SPAN, ALL_BUT_KEY, "15s", RESERVED),
     (FenceRequired, "fence_required", Kind::Switch, ALL_BUT_KEY, "on", RESERVED),
+    (FenceShared, "fence_shared", Kind::Switch, ALL_BUT_KEY, "on", RESERVED),
     (OnStopFailure, "on_stop_failure", Kind::StopFailure, ALL_BUT_KEY, "log", RESERVED),
     (Algorithm, "algorithm", Kind::Algorithm, &[Key], "SHA256", RESERVED),
     (Secret, "secret", Kind::Secret, &[Top, Resource, Key], "\"a long text\"", RESERVED),

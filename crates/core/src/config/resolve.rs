@@ -374,6 +374,7 @@ fn resource(section: &Section, layers: &Layers<'_>, file: &Section, cluster: Opt
         fence_timeout: layers.duration(Name::FenceTimeout, DEFAULT_FENCE_TIMEOUT),
         fence_delay: layers.duration(Name::FenceDelay, DEFAULT_FENCE_DELAY),
         fence_required: layers.switch(Name::FenceRequired, false),
+        fence_shared: layers.switch(Name::FenceShared, file.has_lines && layers.find(Name::Fence).is_some()),
         on_stop_failure: layers.get(Name::OnStopFailure, Value::try_as_stop_failure).unwrap_or(DEFAULT_ON_STOP_FAILURE),
         notify: layers.path(Name::Notify),
         key: layers.key(),

@@ -112,6 +112,7 @@ resource r {
 	fence_timeout 1m
 	fence_delay 5s
 	fence_required off
+	fence_shared off
 	on_stop_failure log
 	on a {
 		remote none

@@ -34,6 +34,7 @@ pub(super) struct Session {
 
 #[derive(Debug)]
 pub(super) struct Link {
+    pub(super) node: String,
     pub(super) from: IpAddr,
     /// What its handshake has asked for, and found: it carries resources with this key alone.
     pub(super) key: Option<Key>,
@@ -46,8 +47,9 @@ pub(super) struct Link {
 }
 
 impl Link {
-    pub(super) const fn new(from: IpAddr, key: Option<Key>) -> Self {
+    pub(super) const fn new(node: String, from: IpAddr, key: Option<Key>) -> Self {
         Self {
+            node,
             from,
             key,
             theirs: Theirs::Same,

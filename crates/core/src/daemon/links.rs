@@ -125,6 +125,11 @@ impl Links {
         self.all.contains_key(&id)
     }
 
+    /// Who is at the other end, as it has said.
+    pub(super) fn node(&self, id: LinkId) -> Option<&str> {
+        self.all.get(&id)?.node.as_deref()
+    }
+
     pub(super) fn on_up(&mut self, id: LinkId, welcome: &List, out: &mut Vec<Action>) {
         let old = self.beside(id).and_then(|old| Some((old, self.all.remove(&old)?)));
         if let Some((_, old)) = &old {
@@ -134,6 +139,7 @@ impl Links {
             // The one beside which it was opened has answered first.
             return out.push(Action::CloseLink(id));
         };
+        link.node = Welcome::decode(welcome).ok().map(|welcome| welcome.node);
         let (others, like) = (link.begin(first, bundle::first_session(welcome).is_some()), link.another());
         let fits = if link.state == State::Shared { Fits::Any } else { Fits::Own };
         self.hear((id, first), welcome);

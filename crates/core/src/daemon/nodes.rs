@@ -32,11 +32,12 @@ impl Daemon {
         };
         let Caller::Network { peer, .. } = caller else { return pass.close(conn) };
         let (resource, place) = (hello.resource.clone(), bundle::first_session(message).map(|number| (conn, number)));
+        let node = hello.node.clone();
         let session = if place.is_some() { self.connections.new_id() } else { conn };
         match self.admit(pass, session, peer.ip(), hello, message, self.has_tag(message)) {
             Ok(at) => {
                 let key = self.resources.get(at).and_then(|supervisor| supervisor.settings().key.clone());
-                self.connections.links.extend(place.map(|_| (conn, Link::new(peer.ip(), key))));
+                self.connections.links.extend(place.map(|_| (conn, Link::new(node, peer.ip(), key))));
                 self.connections.add(session, Session { resource, at, place });
             }
             Err(why) => pass.refuse_hello(conn, &caller, &alloc::format!("connection for {resource}: "), why),
@@ -112,6 +113,7 @@ impl Daemon {
                 return self.on_gone(pass, conn, None);
             }
         };
+        self.common.rivals.note_heard(pass.now, &link.node);
         let mut answer = Bundle { round, ..Bundle::default() };
         for number in again {
             let echo = self.echo(pass, conn, number).unwrap_or(Echo::Other);

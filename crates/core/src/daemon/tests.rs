@@ -124,8 +124,8 @@ fn a_resource_that_is_gone_or_fences_no_more_does_not_count_for_which_of_two_hos
     let other = config_of("resource other { exec /r on a { remote 10.0.0.2 } on b { remote 10.0.0.1 } }");
     for next in [other, crate::testing::lease::lease_config(&["b"], "", "")] {
         let mut bench = DaemonBench::bound_to_b("fence /off", s(4), true).in_role(Role::Secondary);
-        assert_eq!(bench.daemon.common.rivals.goes_first("b", "a"), Some(true));
+        assert_eq!(bench.daemon.common.rivals.goes_first("a", "b"), Some(false));
         bench.reload(next);
-        assert_eq!(bench.daemon.common.rivals.goes_first("b", "a"), None);
+        assert_eq!(bench.daemon.common.rivals.goes_first("a", "b"), None);
     }
 }

@@ -1,71 +1,93 @@
-//! Two hosts that each hold some of the resources, and do not hear each other: each would have the other one turned off for its own, at the same moment.
-//! Decides which of them goes first, in the same way on both, and remembers for all resources who has just been turned off.
+//! What the resources of a node know together of other hosts: the fence script hits a whole host, whichever resource has it called.
+//!
+//! Two hosts that each hold some of the resources, and do not hear each other, would have each other turned off at the same moment. Decides which of them
+//! goes first, in the same way on both, and for which resources one call counts.
 
 use alloc::collections::BTreeMap;
 use alloc::string::{String, ToString};
+use alloc::vec::Vec;
 
+use crate::config::Resource;
 use crate::time::Instant;
 
-/// What the resources of a node know of each other.
 #[derive(Debug, Default)]
 pub(crate) struct Rivals {
-    /// Who holds each resource of two nodes, as far as this one knows.
-    holders: BTreeMap<String, String>,
-    /// When each node was turned off, last.
-    off: BTreeMap<String, Instant>,
-    /// For whom the fence script of some resource is running, and since when.
-    called: BTreeMap<String, Instant>,
-    /// When that came to nothing, last.
-    failed: BTreeMap<String, Instant>,
+    /// For each resource of two nodes the other one, and whether that holds it or this one does.
+    holders: BTreeMap<String, (String, bool)>,
+    /// When anything has come from each node, last.
+    heard: BTreeMap<String, Instant>,
+    /// The last call of each shared script for each node. A switch takes few callers at a time, and a dead host may have held a thousand resources.
+    calls: Vec<Call>,
+}
+
+/// A call that counts for all resources that share its script.
+#[derive(Debug)]
+pub(crate) struct Call {
+    script: String,
+    node: String,
+    resource: String,
+    pub(crate) began: Instant,
+    pub(crate) stage: CallStage,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum CallStage {
+    Runs,
+    Failed(Instant),
+    Off(Instant),
+}
+
+fn shared_script(settings: &Resource) -> Option<&str> {
+    settings.fence.as_deref().filter(|_| settings.fence_shared)
 }
 
 impl Rivals {
-    /// Who holds a resource from now on; `None`: nobody.
-    pub(crate) fn note(&mut self, resource: &str, holder: Option<&str>) {
-        match holder {
-            Some(holder) if self.holders.get(resource).is_some_and(|known| known == holder) => {}
-            Some(holder) => _ = self.holders.insert(resource.to_string(), holder.to_string()),
+    /// The other node of a resource of two, and who holds it from now on; `None`: nobody.
+    pub(crate) fn note(&mut self, resource: &str, held: Option<(&str, &str)>) {
+        let known = self.holders.get(resource).map(|(other, holds)| (other.as_str(), *holds));
+        match held.map(|(other, holder)| (other, other == holder)) {
+            new if new == known => {}
+            Some((other, holds)) => _ = self.holders.insert(resource.to_string(), (other.to_string(), holds)),
             None => _ = self.holders.remove(resource),
         }
     }
 
-    /// Whether `node` goes before `other`: it holds more, or as many and has the first name. `None`: neither holds anything.
-    pub(crate) fn goes_first(&self, node: &str, other: &str) -> Option<bool> {
-        let count = |node: &str| self.holders.values().filter(|holder| *holder == node).count();
-        let (its, theirs) = (count(node), count(other));
-        (its + theirs > 0).then(|| its > theirs || (its == theirs && node < other))
+    /// Whether this node goes before `other`: it holds more of the resources of these two, or as many and has the first name. `None`: neither holds any.
+    pub(crate) fn goes_first(&self, me: &str, other: &str) -> Option<bool> {
+        let count = |there| self.holders.values().filter(|(node, holds)| node == other && *holds == there).count();
+        let (ours, theirs) = (count(false), count(true));
+        (ours + theirs > 0).then(|| ours > theirs || (ours == theirs && me < other))
     }
 
-    /// The fence script is called for a node. A switch takes few callers at a time, and a dead host may have held a thousand resources.
-    pub(crate) fn note_call(&mut self, now: Instant, node: &str) {
-        self.called.insert(node.to_string(), now);
+    /// Something has come over a link, for whichever resource. Names that nobody listens for take no room.
+    pub(crate) fn note_heard(&mut self, now: Instant, node: &str) {
+        self.heard.get_mut(node).into_iter().for_each(|heard| *heard = now);
     }
 
-    /// It has ended, or was not called.
-    pub(crate) fn end_call(&mut self, now: Instant, node: &str) {
-        self.called.remove(node);
-        self.failed.insert(node.to_string(), now);
+    /// When that was, since this was asked first.
+    pub(crate) fn listen_for(&mut self, node: &str) -> Instant {
+        self.heard.get(node).copied().unwrap_or_else(|| *self.heard.entry(node.to_string()).or_default())
     }
 
-    /// When it has ended last, and that node was not off.
-    pub(crate) fn failed_at(&self, node: &str) -> Option<Instant> {
-        self.failed.get(node).copied()
+    /// The fence script of a resource is called for a node.
+    pub(crate) fn note_call(&mut self, now: Instant, settings: &Resource, node: &str) {
+        let Some(script) = shared_script(settings) else { return };
+        self.calls.retain(|call| call.script != script || call.node != node);
+        let (script, node, resource) = (script.to_string(), node.to_string(), settings.name.clone());
+        self.calls.push(Call { script, node, resource, began: now, stage: CallStage::Runs });
     }
 
-    /// Since when it runs for a node.
-    pub(crate) fn called_at(&self, node: &str) -> Option<Instant> {
-        self.called.get(node).copied()
+    /// It has ended, or was not called. Says whether other resources may count on it now.
+    pub(crate) fn end_call(&mut self, now: Instant, resource: &str, node: &str, is_off: bool) -> bool {
+        let is_it = |call: &&mut Call| call.resource == resource && call.node == node && call.stage == CallStage::Runs;
+        let Some(call) = self.calls.iter_mut().find(is_it) else { return false };
+        call.stage = if is_off { CallStage::Off(now) } else { CallStage::Failed(now) };
+        is_off
     }
 
-    /// The fence script has turned a node off.
-    pub(crate) fn note_off(&mut self, now: Instant, node: &str) {
-        self.failed.remove(node);
-        self.off.insert(node.to_string(), now);
-    }
-
-    /// When that was, last.
-    pub(crate) fn off_at(&self, node: &str) -> Option<Instant> {
-        self.off.get(node).copied()
+    /// The last call for a node that counts for this resource.
+    pub(crate) fn call(&self, settings: &Resource, node: &str) -> Option<&Call> {
+        self.calls.iter().find(|call| Some(call.script.as_str()) == shared_script(settings) && call.node == node)
     }
 }
 
@@ -74,11 +96,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn of_two_holders_both_agree_who_goes_first() {
-        let mut rivals = Rivals::default();
+    fn of_two_holders_both_agree_who_goes_first_whatever_they_share_with_a_third() {
+        let (mut on_a, mut on_b) = (Rivals::default(), Rivals::default());
+        on_a.note("dns", Some(("c", "a")));
         let mut first = |holders: &[(&str, Option<&str>)]| {
-            holders.iter().for_each(|(resource, holder)| rivals.note(resource, *holder));
-            (rivals.goes_first("a", "b"), rivals.goes_first("b", "a"))
+            for (resource, holder) in holders {
+                on_a.note(resource, Some("b").zip(*holder));
+                on_b.note(resource, Some("a").zip(*holder));
+            }
+            (on_a.goes_first("a", "b"), on_b.goes_first("b", "a"))
         };
         assert_eq!(first(&[("web", None)]), (None, None), "nobody holds anything");
         assert_eq!(first(&[("web", Some("a"))]), (Some(true), Some(false)));

@@ -20,7 +20,7 @@ struct Node {
 
 impl Node {
     fn new(others: &[&str]) -> Self {
-        let settings = lease_config(others, "", "fence /off").resources.remove(0);
+        let settings = lease_config(others, "", "fence /off fence_shared on").resources.remove(0);
         let voters = Voters::of(&settings);
         let mut fence = Fence::default();
         fence.listen_for(START, "a", &settings);
@@ -71,6 +71,13 @@ impl Node {
         self.now = until;
         calls.extend(self.decide().calls.into_iter().map(|node| (self.now.since(START), node)));
         calls
+    }
+
+    /// Another resource, with this script, has had `b` turned off.
+    fn turned_off_by(&mut self, script: &str) {
+        let other = Resource { name: "db".to_string(), fence: Some(script.to_string()), ..self.settings.clone() };
+        self.rivals.note_call(self.now, &other, "b");
+        assert!(self.rivals.end_call(self.now, "db", "b", true));
     }
 
     /// So many others miss `b`, and so many hear it.
@@ -221,8 +228,8 @@ fn of_two_nodes_that_each_hold_something_the_one_with_more_goes_first() {
     for (theirs, at) in [(&["db"][..], 3_030), (&["db", "mail"], 10_030)] {
         let mut node = Node::new(&["b"]);
         node.is_holder = true;
-        node.rivals.note("web", Some("a"));
-        theirs.iter().for_each(|resource| node.rivals.note(resource, Some("b")));
+        node.rivals.note("web", Some(("b", "a")));
+        theirs.iter().for_each(|resource| node.rivals.note(resource, Some(("b", "b"))));
         node.fence.heard(node.now, "b", true);
         assert_eq!(node.wait(s(60)), [(ms(at), "b".to_string())], "{theirs:?}");
     }
@@ -234,8 +241,8 @@ fn two_nodes_that_miss_each_other_never_call_at_the_same_time() {
     let calls = |theirs: &[&str], takes: u64| {
         let mut node = Node::new(&["b"]);
         node.is_holder = true;
-        node.rivals.note("web", Some("a"));
-        theirs.iter().for_each(|resource| node.rivals.note(resource, Some("b")));
+        node.rivals.note("web", Some(("b", "a")));
+        theirs.iter().for_each(|resource| node.rivals.note(resource, Some(("b", "b"))));
         node.fence.heard(node.now, "b", true);
         let (mut calls, mut ends) = (Vec::new(), 0);
         for second in 0..600 {
@@ -274,9 +281,9 @@ fn a_call_for_one_of_two_nodes_ends_when_that_is_heard_again() {
 #[test]
 fn a_node_is_turned_off_once_for_all_resources() {
     let mut node = Node::of(&["b"]);
-    node.rivals.note_call(node.now + s(9), "b");
+    node.rivals.note_call(node.now + s(9), &node.settings, "b");
     assert_eq!(node.wait(s(25)), []);
-    node.rivals.end_call(node.now, "b");
+    node.rivals.end_call(node.now, &node.settings.name, "b", false);
     assert_eq!(node.wait(s(60)).len(), 1, "for the other one it has come to nothing");
 }
 
@@ -284,12 +291,12 @@ fn a_node_is_turned_off_once_for_all_resources() {
 fn a_node_that_has_just_been_turned_off_for_another_resource_is_off_for_this_one() {
     let mut node = Node::of(&["b"]);
     assert_eq!(node.wait(s(5)), []);
-    node.rivals.note_off(node.now, "b");
+    node.turned_off_by("/off");
     assert_eq!(node.decide(), Decision { calls: Vec::new(), off: Vec::from([("b".to_string(), 4)]) });
     assert_eq!(node.wait(s(60)), []);
     assert_eq!(node.fence.off(), Some("b"));
     let mut node = Node::of(&["b"]);
-    node.rivals.note_off(node.now, "b");
+    node.turned_off_by("/off");
     node.fence.heard(node.now + ms(1), "b", false);
     assert_eq!(node.wait(s(9)), [], "it is back");
 }
@@ -337,4 +344,33 @@ fn of_two_nodes_the_holder_goes_first_also_when_its_file_has_a_longer_lease() {
     };
     assert_eq!(called(s(10), true) - called(s(0), true), with_drift(s(10)));
     assert_eq!(called(s(10), false), called(s(0), false));
+}
+
+#[test]
+fn what_another_script_has_done_does_not_count() {
+    let mut node = Node::of(&["b"]);
+    node.wait(s(5));
+    node.turned_off_by("/cut-off-its-disk");
+    assert_eq!(node.wait(s(60)).len(), 1);
+}
+
+#[test]
+fn a_call_for_another_resource_does_not_count_for_a_lease_that_may_have_been_won_since() {
+    for (later, calls) in [(s(1), 0), (s(3600), 1)] {
+        let mut node = Node::of(&["b", "c"]);
+        node.wait(s(5));
+        node.turned_off_by("/off");
+        node.wait(later);
+        node.told(1, 0);
+        let decision = node.decide();
+        assert_eq!((decision.calls.len(), decision.off.len()), (calls, 1 - calls));
+    }
+}
+
+#[test]
+fn a_holder_of_three_nodes_has_its_head_start_where_it_holds_a_resource_of_two() {
+    let mut node = Node::of(&["b", "c"]);
+    node.rivals.note("db", Some(("b", "b")));
+    node.told(1, 0);
+    assert_eq!(node.wait(s(60)), [(ms(10_030), "b".to_string())]);
 }

@@ -110,15 +110,20 @@ impl Supervisor {
         let settings = &self.settings;
         let holder = if is_holder { Some(self.peers.me()) } else { self.holder_of_two(cx.now) };
         // Both hosts must count the same resources, or each would let the other go first.
-        cx.common.rivals.note(&settings.name, holder.filter(|_| is_fenced_pair(settings) && !self.leaving));
+        let partner =
+            settings.nodes.iter().map(String::as_str).find(|node| is_fenced_pair(settings) && *node != self.peers.me());
+        cx.common.rivals.note(&settings.name, partner.zip(holder).filter(|_| !self.leaving));
         let Some((me, voters, fence)) = self.peers.fence_of_voters() else { return };
+        for node in voters.iter().filter(|node| is_pair(voters.len()) && *node != me) {
+            fence.note_life(cx.common.rivals.listen_for(node), node);
+        }
         let rivals = &cx.common.rivals;
         let Decision { calls, off } =
             fence.decide(cx.now, &View { me, settings, voters, testimony, wants, is_holder, rank, rivals });
         let back = fence.heard_since(settings);
         let again = testimony.map(|told| fence.tell_again(cx.now, settings, told)).unwrap_or_default();
         let resource = || self.settings.name.clone();
-        calls.iter().for_each(|node| cx.common.rivals.note_call(cx.now, node));
+        calls.iter().for_each(|node| cx.common.rivals.note_call(cx.now, settings, node));
         cx.out.extend(calls.into_iter().map(|node| Action::Fence { resource: resource(), node }));
         cx.out.extend(back.into_iter().map(|node| Action::EndFence { resource: resource(), node }));
         again.into_iter().for_each(|(node, epoch)| self.tell_off(cx, node, epoch));
@@ -158,30 +163,21 @@ impl Supervisor {
         }
     }
 
-    /// The fence script has ended. Says whether a node is off now that was not: others may wait to have it turned off as well.
-    pub(crate) fn on_fence_exited(
-        &mut self,
-        cx: &mut Context<'_>,
-        node: String,
-        exit: Exit,
-        output: Vec<String>,
-    ) -> bool {
+    /// The fence script has ended.
+    pub(crate) fn on_fence_exited(&mut self, cx: &mut Context<'_>, node: String, exit: Exit, output: Vec<String>) {
         let (called, had_failed) = (self.peers.fence.called(&node), self.peers.fence.fails().is_some());
         let Some(epoch) = self.peers.fence.on_exit(cx.now, &node, exit == Exit::Code(0)) else {
             match called {
                 Some(_) => self.event(cx, Event::FenceFailed { node, exit, output, is_again: had_failed }),
                 None => self.spare(cx, node, "it is heard again".to_string()),
             }
-            return false;
+            return;
         };
         let (took, delay) = (called.map_or(Duration::ZERO, |called| cx.now.since(called)), self.settings.fence_delay);
         if is_fenced_pair(&self.settings) && took > delay {
             self.event(cx, Event::FenceSlow { took, delay });
         }
-        let is_news = !self.peers.fence.is_just_off(&cx.common.rivals, &node);
-        cx.common.rivals.note_off(cx.now, &node);
         self.on_off(cx, node, epoch);
-        is_news
     }
 }
 

@@ -330,9 +330,10 @@ impl Peers {
             self.turned_away.remove(&node);
             self.close_older(cx, conn, &node);
         }
+        let is_kept = vote::is_kept_for(cx.now, settings, self.voter.as_ref(), &node);
         let Some(peer) = self.sessions.get_mut(&conn) else { return News::Nothing };
         let is_idle = matches!(&said, Said::Beat { state, ask, .. } if peer.is_idle(*state, ask.as_ref()));
-        self.fence.heard(cx.now, &node, is_idle);
+        self.fence.heard(cx.now, &node, is_idle && !is_kept);
         match said {
             Said::Beat { seq, state, voters, ask, shared, pause, votes_kept } => {
                 self.fence.note_end(&node, false);
@@ -378,6 +379,10 @@ impl Peers {
                 // It may have heard that more are in force here, and go by those when it is back.
                 if self.voter.as_ref().is_some_and(|voter| voter.voters().len() > 2) {
                     return News::Nothing;
+                }
+                // It runs nothing, and may not know of a lease from before its start. It is not fenced from now on, so nothing else would free the vote.
+                if is_kept {
+                    self.on_release(cx, settings, &Release::of_all(&node, epoch));
                 }
                 self.fence.note_end(&node, true);
                 News::Left { node, epoch }
@@ -425,7 +430,8 @@ impl Peers {
             return false;
         }
         peer.heard = now;
-        self.fence.heard(now, &peer.node, peer.is_idle(*state, ask.as_ref()));
+        let is_kept = vote::is_kept_for(now, settings, self.voter.as_ref(), &peer.node);
+        self.fence.heard(now, &peer.node, peer.is_idle(*state, ask.as_ref()) && !is_kept);
         let verdict = match (ask, &mut self.voter) {
             (None, _) => None,
             (Some(_), None) => return false,

@@ -26,6 +26,8 @@ impl Tenure {
 
     /// Ends in a hurry, and nobody follows who would find what runs here. `goes_on`: a daemon comes back, so what is paused is left as it is.
     pub fn leave(&mut self, reason: String, goes_on: bool) {
+        // The lease was to stay for the next tenure.
+        self.base.successor.take_if(|successor| *successor == self.base.node);
         if goes_on {
             self.leave_running(self.now);
         }

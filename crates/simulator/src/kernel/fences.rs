@@ -13,7 +13,7 @@ use hastmon_core::wire::peer::{self, Said};
 
 use crate::agenda::Time;
 use crate::kernel::faults::Fault;
-use crate::kernel::ids::{HostId, Pid};
+use crate::kernel::ids::{HostId, Pid, ResourceId, Site};
 use crate::kernel::network::EndId;
 use crate::kernel::scripts::Behaviour;
 use crate::kernel::{Happening, Kernel, What};
@@ -25,6 +25,7 @@ pub(crate) struct FenceId(u64);
 #[derive(Debug)]
 struct Call {
     host: HostId,
+    resource: ResourceId,
     daemon: Pid,
     node: String,
     target: HostId,
@@ -129,14 +130,20 @@ impl Kernel {
     }
 
     /// The fence script is called. `lease`, `voters`: as they are in force there; the file may have been changed and not read yet.
-    pub(crate) fn run_fence(&mut self, host: HostId, daemon: Pid, node: String, (lease, voters): (Duration, &Voters)) {
+    pub(crate) fn run_fence(
+        &mut self,
+        (host, resource): Site,
+        daemon: Pid,
+        node: String,
+        (lease, voters): (Duration, &Voters),
+    ) {
         let target = HostId(self.hosts.iter().position(|host| host.name == node).expect("a node of the cluster"));
         self.judge_fence(host, target, lease - lease / DRIFT_PARTS, voters);
         let id = FenceId(self.new_id());
         let (behaviour, takes) = (self.host(host).mood.fence, self.host(host).mood.fence_takes);
         let limit = self.host(host).config.resources[0].fence_timeout;
         let takes = self.rng.between(takes);
-        self.fences.calls.insert(id, Call { host, daemon, node, target });
+        self.fences.calls.insert(id, Call { host, resource, daemon, node, target });
         self.agenda.add(self.now, What::Fence(id, Step::Begins));
         let end = match behaviour {
             _ if takes >= limit => (limit, Exit::NotStarted("it took too long and was killed".to_string())),
@@ -153,12 +160,12 @@ impl Kernel {
     }
 
     /// The call for a node is ended, and does no more.
-    pub(crate) fn end_fence(&mut self, host: HostId, node: &str) {
+    pub(crate) fn end_fence(&mut self, site: Site, node: &str) {
         let ended: Vec<FenceId> = self
             .fences
             .calls
             .iter()
-            .filter(|(_, call)| call.host == host && call.node == node)
+            .filter(|(_, call)| (call.host, call.resource) == site && call.node == node)
             .map(|(id, _)| *id)
             .collect();
         for id in ended {
@@ -167,8 +174,7 @@ impl Kernel {
     }
 
     pub(crate) fn fence_steps(&mut self, id: FenceId, step: Step) {
-        let Some(Call { host, daemon, target, .. }) = self.fences.calls.get(&id) else { return };
-        let (host, daemon, target) = (*host, *daemon, *target);
+        let Some(&Call { host, resource, daemon, target, .. }) = self.fences.calls.get(&id) else { return };
         match step {
             Step::Begins => {}
             Step::Off => {
@@ -180,14 +186,14 @@ impl Kernel {
             }
             Step::End(exit) => {
                 let node = self.fences.calls.remove(&id).map(|call| call.node).unwrap_or_default();
-                self.soon(daemon, Happening::FenceExited(node, exit));
+                self.soon(daemon, Happening::FenceExited(resource, node, exit));
             }
         }
     }
 
-    /// Whom it is called for.
-    pub(crate) fn target_of_fence(&self, id: FenceId) -> Option<HostId> {
-        self.fences.calls.get(&id).map(|call| call.target)
+    /// Whom it is called for, and for which resource.
+    pub(crate) fn target_of_fence(&self, id: FenceId) -> Option<Site> {
+        self.fences.calls.get(&id).map(|call| (call.target, call.resource))
     }
 
     pub(crate) fn host_of_fence(&self, id: FenceId) -> Option<HostId> {

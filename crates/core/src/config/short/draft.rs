@@ -17,10 +17,8 @@ use super::super::shared::is_counted;
 use super::super::words::{in_quotes, quote};
 use super::super::{DEFAULT_ALGORITHM, DEFAULT_PRIORITY};
 use super::{Meaning, OF_DAEMON};
+use crate::config::secret::MASK;
 use crate::types::Role;
-
-/// What stands in place of a secret.
-const MASKED: &str = "\"********\"";
 
 /// What stands in a `node` or `witness` line.
 #[derive(Debug)]
@@ -297,10 +295,10 @@ fn fails_back(lines: &[Line], wanted: &Meaning, resource: usize) -> bool {
 /// A value as it may be shown.
 fn shown(name: Name, value: &str, masked: bool) -> Zeroizing<String> {
     match (masked, name) {
-        (true, Name::Secret) => MASKED.to_owned(),
+        (true, Name::Secret) => in_quotes(MASK),
         (true, Name::Key) => {
             let algorithm = value.split(" secret ").next().unwrap_or_default();
-            format!("{algorithm} secret {MASKED} }}")
+            format!("{algorithm} secret \"{MASK}\" }}")
         }
         _ => value.to_owned(),
     }

@@ -51,7 +51,7 @@ struct Meaning {
 /// Settings whose defaults depend on others, and then on these. All others are written before.
 const DEPENDENT: [&[Name]; 2] = [
     &[Name::RoleOnStart, Name::Priority, Name::Remote, Name::Friends, Name::Notify, Name::StopTimeout],
-    &[Name::Lease, Name::Timeout],
+    &[Name::Lease, Name::Timeout, Name::FenceShared],
 ];
 
 /// Settings of the daemon.

@@ -2,6 +2,7 @@
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, VecDeque};
+use alloc::string::String;
 use alloc::vec::Vec;
 
 use crate::daemon::action::{Action, LinkCall};
@@ -48,6 +49,8 @@ pub(super) struct Link {
     pub(super) call: LinkCall,
     pub(super) times: Times,
     pub(super) state: State,
+    /// Who has welcomed it.
+    pub(super) node: Option<String>,
     pub(super) sessions: BTreeMap<u64, Session>,
     pub(super) items: VecDeque<(u64, Item)>,
     pub(super) again: Vec<Again>,
@@ -84,6 +87,7 @@ impl Link {
             call,
             times,
             state: State::Wanted,
+            node: None,
             sessions,
             items,
             again,

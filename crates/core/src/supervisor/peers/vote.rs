@@ -29,6 +29,12 @@ fn kept_as_required<'a>(settings: &Resource, ask: &'a Ask, me: &str) -> Cow<'a, 
     }
 }
 
+/// Whether the vote is kept for a node until that gives it back or is fenced. That it says that it runs nothing does not free it.
+pub(super) fn is_kept_for(now: Instant, settings: &Resource, voter: Option<&Voter>, node: &str) -> bool {
+    keeps_votes(settings)
+        && voter.and_then(|voter| voter.bound(now)).is_some_and(|bound| bound.kept && bound.holder == node)
+}
+
 /// The verdict on a question that was asked before, if the vote is given as it was then, with nothing to be written.
 pub(super) fn again(now: Instant, settings: &Resource, voter: &mut Voter, ask: &Ask, me: &str) -> Option<Verdict> {
     let Step { verdict, record: None, afterwards: None } = voter.on_ask(now, &kept_as_required(settings, ask, me))

@@ -155,8 +155,11 @@ impl Members {
 
         let is_kept = heard.bound_kept || heard.bound_for > with_drift(self.claim.wanted().hold());
         let kept_for_us = is_kept && heard.bound.as_deref() == Some(self.claim.me());
-        if is_fenced_pair(&base.resource) && self.role == Role::Primary {
-            self.kept_by = member.node.clone().filter(|_| heard.bound_kept && kept_for_us);
+        let may_go_alone = is_fenced_pair(&base.resource) && self.role == Role::Primary;
+        self.kept_by = member.node.clone().filter(|_| may_go_alone && heard.bound_kept && kept_for_us);
+        if has_taken_over(member, &heard) && self.left.is_none() && self.claim.epoch().is_none() {
+            // It was off, and is back. A standby asks for no vote by which it would learn that.
+            self.claim.stand_in_for_nobody();
         }
         let is_rival =
             is_kept && heard.bound == member.node && heard.role == Role::Primary && heard.state == State::Stopped;

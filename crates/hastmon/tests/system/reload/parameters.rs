@@ -15,7 +15,7 @@ struct Case {
 }
 
 /// Parameters that have tests of their own below or, those of the lease and of turns, beside the tests of what they are for.
-const ELSEWHERE: [&str; 19] = [
+const ELSEWHERE: [&str; 20] = [
     "hardware_watchdog",
     "auto_takeover",
     "max_hooks",
@@ -34,6 +34,7 @@ const ELSEWHERE: [&str; 19] = [
     "fence_timeout",
     "fence_delay",
     "fence_required",
+    "fence_shared",
     "on_stop_failure",
 ];
 

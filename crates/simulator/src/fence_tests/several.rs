@@ -1,0 +1,40 @@
+//! Several resources with a fence script on the same hosts.
+
+use super::*;
+
+/// Two resources run on `a`.
+fn both_running(nodes: &[Node], fence: &'static str, seed: u64) -> World {
+    let cluster = Cluster { resources: 2, fence: Some(fence), timeout: BEAT, ..Cluster::new(nodes).with_lease() };
+    let mut world = cluster.build(seed, Detail::Story);
+    let anywhere = world.kernel.rng.between((BEAT * 12, BEAT * 13));
+    world.run_for(anywhere);
+    assert!(world.kernel.exclusions().all(|of| of.running() == [A]));
+    world
+}
+
+/// A script may cut a host off from the disk of one resource alone.
+#[test]
+fn the_script_is_called_for_each_resource_unless_it_is_shared() {
+    let required = " fence /bin/fence\n fence_required on\n fence_shared on\n";
+    for (nodes, fence, calls) in [(2, REQUIRED, 2), (3, REQUIRED, 2), (2, required, 1), (3, required, 1)] {
+        let mut world = both_running(&THREE[..nodes], fence, 0);
+        world.apply(Fault::PowerLoss(A));
+        world.run_for(BEAT * 15);
+        assert_eq!(fenced(&world), vec![(B, A); calls], "{nodes} nodes");
+        assert!(world.kernel.exclusions().all(|of| of.running() == [B]));
+    }
+}
+
+#[test]
+fn one_of_two_hosts_is_not_turned_off_within_a_lease_of_its_last_word_for_another_resource() {
+    for seed in 0..SEEDS {
+        let mut world = both_running(&THREE[..2], FENCE, seed);
+        world.apply(Fault::Cut(A, B));
+        world.run_for(BEAT * 3 / 4);
+        world.apply(Fault::PauseResource(B, None));
+        world.run_for(BEAT / 10);
+        world.apply(Fault::Cut(B, A));
+        world.run_for(BEAT * 6);
+        assert_eq!(fenced(&world), [(A, B)], "seed {seed}");
+    }
+}
