@@ -14,6 +14,7 @@ use hastmon_core::lease::record::NotFound;
 use hastmon_core::roles::Roles;
 use hastmon_core::succession::Found;
 use hastmon_core::time::Instant;
+use hastmon_core::wire::bundle;
 use hastmon_core::wire::frame::Version;
 use hastmon_core::wire::nv::List;
 use hastmon_core::wire::request::{Request, Via};
@@ -211,6 +212,7 @@ impl DaemonProcess {
                 let caller = Caller::Network { peer: known.remote, local: known.local };
                 self.callers.insert(conn, Conn::Open(end));
                 if version == Version::V1 {
+                    kernel.note_session(end, bundle::first_session(&message).unwrap_or_default(), &message);
                     return Some(Input::Hello { conn, caller, message });
                 }
                 Some(message_input(kernel, conn, caller, message))

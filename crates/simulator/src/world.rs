@@ -266,7 +266,7 @@ impl World {
             nodes > 2 && heard_by + 1 > nodes / 2 && !found.is_paused() && found.holds_lease(clock)
         });
         let now = self.now();
-        let is_new = (0..self.kernel.hosts.len()).any(|by| self.kernel.is_heard_again(HostId(by), target));
+        let is_new = (0..self.kernel.hosts.len()).any(|by| self.kernel.is_heard_again(HostId(by), target, Some(of)));
         if holds && !is_new {
             self.kernel.exclusion.violate(now, format!("{target:?} is fenced while it holds the lease"));
         }

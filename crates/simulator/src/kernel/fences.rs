@@ -53,7 +53,10 @@ struct Heard {
 #[derive(Debug, Default)]
 pub(crate) struct Fences {
     calls: BTreeMap<FenceId, Call>,
-    heard: BTreeMap<(HostId, HostId), Heard>,
+    /// For each resource, and for any.
+    heard: BTreeMap<(HostId, HostId, Option<ResourceId>), Heard>,
+    /// The resource of each session, by who has called whom.
+    sessions: BTreeMap<(HostId, HostId, u64), ResourceId>,
     /// When the times in the file of a host were changed last, and its lease until then.
     retimed: BTreeMap<HostId, (Time, Duration)>,
     /// Hosts that have asked for votes.
@@ -77,33 +80,44 @@ impl Kernel {
         if self.trace.is_off() && self.hosts.iter().all(|host| host.config.resources[0].fence.is_none()) {
             return;
         }
-        self.fences.heard.entry((by, of)).or_default().alive = self.now;
-        for (_, item) in Bundle::decode(message).expect("all nodes know bundles").items {
+        self.fences.heard.entry((by, of, None)).or_default().alive = self.now;
+        for (number, item) in Bundle::decode(message).expect("all nodes know bundles").items {
+            if let Item::Open(hello) = &item {
+                self.note_session(end, number, &List::decode(hello).expect("a daemon has encoded it"));
+            }
             let Item::Say(message) = item else { continue };
             let message = List::decode(&message).expect("a daemon has encoded it");
             if let Ok(said) = Said::decode(&message, "") {
                 self.whisper(by, "daemon", || format!("{of:?} says {said:?}"));
                 self.fences.stood.extend(matches!(said, Said::Beat { ask: Some(_), .. }).then_some(of));
-                self.note_heard(by, of);
+                self.note_heard(by, of, (of, by, number));
             } else if let Ok(answer) = peer::Heard::decode(&message) {
                 self.whisper(by, "daemon", || format!("{of:?} answers {answer:?}"));
-                self.note_heard(by, of);
+                self.note_heard(by, of, (by, of, number));
             }
         }
     }
 
-    fn note_heard(&mut self, by: HostId, of: HostId) {
+    /// A daemon has read the first message of a session.
+    pub(crate) fn note_session(&mut self, end: EndId, number: u64, hello: &List) {
+        let session = self.end(end).map(|end| (end.peer_host, end.host, number));
+        self.fences.sessions.extend(session.zip(hello.str("resource").map(ResourceId::of)));
+    }
+
+    fn note_heard(&mut self, by: HostId, of: HostId, session: (HostId, HostId, u64)) {
         let (now, lease) = (self.now, self.lease_of(by));
-        let heard = self.fences.heard.entry((by, of)).or_default();
-        if now - heard.last >= lease {
-            heard.after_silence = Some(now);
+        for resource in [None, self.fences.sessions.get(&session).copied()] {
+            let heard = self.fences.heard.entry((by, of, resource)).or_default();
+            if now - heard.last >= lease {
+                heard.after_silence = Some(now);
+            }
+            heard.last = now;
         }
-        heard.last = now;
     }
 
     /// Whether a host has heard another one within a lease.
     pub(crate) fn hears(&self, by: HostId, of: HostId) -> bool {
-        let heard = self.fences.heard.get(&(by, of));
+        let heard = self.fences.heard.get(&(by, of, None));
         heard.is_some_and(|heard| self.now - heard.alive < self.lease_of(by))
     }
 
@@ -138,7 +152,7 @@ impl Kernel {
         (lease, voters): (Duration, &Voters),
     ) {
         let target = HostId(self.hosts.iter().position(|host| host.name == node).expect("a node of the cluster"));
-        self.judge_fence(host, target, lease - lease / DRIFT_PARTS, voters);
+        self.judge_fence((host, resource), target, lease - lease / DRIFT_PARTS, voters);
         let id = FenceId(self.new_id());
         let (behaviour, takes) = (self.host(host).mood.fence, self.host(host).mood.fence_takes);
         let limit = self.host(host).config.resources[0].fence_timeout;
@@ -206,30 +220,32 @@ impl Kernel {
     }
 
     /// The silence of a host has ended so lately that others cannot know it yet.
-    pub(crate) fn is_heard_again(&self, by: HostId, of: HostId) -> bool {
-        let heard = self.fences.heard.get(&(by, of)).copied().unwrap_or_default();
+    pub(crate) fn is_heard_again(&self, by: HostId, of: HostId, resource: Option<ResourceId>) -> bool {
+        let heard = self.fences.heard.get(&(by, of, resource)).copied().unwrap_or_default();
         let stale = self.host(by).config.resources[0].heartbeat_interval * STALE_BEATS;
         heard.after_silence.is_some_and(|ended| self.now - ended <= stale)
     }
 
-    /// Only who stood for the lease is fenced, when a majority has not heard it for a whole lease; of two nodes the other one.
-    fn judge_fence(&mut self, host: HostId, target: HostId, its_lease: Duration, voters: &Voters) {
+    /// Only who stood for the lease is fenced, when a majority has not heard it for a whole lease; of two nodes the other one, when it was
+    /// not heard for any resource.
+    fn judge_fence(&mut self, (host, about): Site, target: HostId, its_lease: Duration, voters: &Voters) {
+        let about = Some(about).filter(|_| voters.len() > 2);
         let resource = &self.host(host).config.resources[0];
         let nodes: Vec<HostId> =
             (0..self.hosts.len()).map(HostId).filter(|at| voters.contains(&self.host(*at).name)).collect();
         let lease_of = |by| if by == host { its_lease } else { self.lease_of_witness(by) };
         let misses = |by: &&HostId| {
-            let heard = self.fences.heard.get(&(**by, target)).copied().unwrap_or_default();
+            let heard = self.fences.heard.get(&(**by, target, about)).copied().unwrap_or_default();
             // A daemon that was replaced may have heard it a little later than the one that decides.
             let is_silent = self.now - heard.last + resource.heartbeat_interval / 2 >= lease_of(**by);
-            **by != target && (is_silent || self.is_heard_again(**by, target))
+            **by != target && (is_silent || self.is_heard_again(**by, target, about))
         };
         let (missed_by, of) = (nodes.iter().filter(misses).count(), nodes.len());
         let is_missed = missed_by > of / 2 || (of == 2 && missed_by == 1);
         let now = self.now;
         if !is_missed {
             let silence = |by: &HostId| {
-                let heard = self.fences.heard.get(&(*by, target)).copied().unwrap_or_default();
+                let heard = self.fences.heard.get(&(*by, target, about)).copied().unwrap_or_default();
                 format!("{} for {:.3?}, lease {:.3?}", self.host(*by).name, now - heard.last, lease_of(*by))
             };
             let silence = nodes.iter().filter(|by| **by != target).map(silence).collect::<Vec<_>>().join("; ");

@@ -24,7 +24,7 @@ impl HostId {
 pub(crate) struct Pid(pub(crate) u64);
 
 /// A resource. Most clusters have the first one alone.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct ResourceId(pub(crate) usize);
 
 impl ResourceId {
