@@ -50,8 +50,8 @@ enum Fits {
 
 impl Links {
     /// Begins a session.
-    pub(crate) fn open(&mut self, owner: Owner, call: LinkCall, times: Times) {
-        let session = Session { owner, hello: call.hello.encode(), is_up: false };
+    pub(crate) fn open(&mut self, owner: Owner, call: LinkCall, times: Times, is_urgent: bool) {
+        let session = Session { owner, hello: call.hello.encode(), is_up: false, is_urgent };
         self.place(session, Link::new(call, times), Fits::Any);
     }
 
@@ -63,7 +63,7 @@ impl Links {
         // One that all have left for its silence is closed.
         let is_up = |link: &Link| link.state == State::Shared && (link.silence.is_none() || !link.sessions.is_empty());
         let up = || alike().find(|(_, link)| is_up(link));
-        let fresh = || alike().find(|(_, link)| matches!(link.state, State::Wanted | State::Opening(_)));
+        let fresh = || alike().find(|(_, link)| link.is_fresh_for(&session));
         let found = match fits {
             Fits::Any => up().or_else(fresh),
             Fits::Fresh => fresh(),
@@ -212,7 +212,7 @@ impl Links {
             Some((session, _)) if session.is_up => {
                 self.end(&session, SessionEvent::Failed("the other side closed the connection".to_string()))
             }
-            Some((session, new)) => self.place(session, new, Fits::Fresh),
+            Some((session, new)) => self.place(session, Link { has_unwelcome: true, ..new }, Fits::Fresh),
             None => {}
         }
     }
@@ -223,10 +223,15 @@ impl Links {
     }
 
     pub(super) fn on_lost(&mut self, now: Instant, id: LinkId, loss: Loss) {
-        let Some(mut link) = self.all.remove(&id) else {
-            return self.beside(id).and_then(|old| self.touch(old)).into_iter().for_each(|old| old.lose_second(now));
-        };
         let is_answer = !matches!(loss, Loss::Failed(_));
+        let Some(mut link) = self.all.remove(&id) else {
+            return self
+                .beside(id)
+                .and_then(|old| self.touch(old))
+                .into_iter()
+                .for_each(|old| old.lose_second(now, is_answer));
+        };
+
         let event = match loss {
             Loss::Refused(message) => SessionEvent::Refused { message, priority: None },
             Loss::Unwelcome(why) | Loss::Failed(why) => SessionEvent::Failed(why),
@@ -245,7 +250,7 @@ impl Links {
         // The next one asks for itself.
         link.sessions.remove(&first).into_iter().for_each(|session| self.end(&session, event.clone()));
         self.touched.insert(id);
-        self.all.insert(id, Link { state: State::Wanted, ..link });
+        self.all.insert(id, Link { state: State::Wanted, has_unwelcome: true, ..link });
     }
 
     fn give_up(&mut self, now: Instant, id: LinkId, why: &impl core::fmt::Display, out: &mut Vec<Action>) {

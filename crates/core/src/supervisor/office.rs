@@ -176,7 +176,7 @@ impl Supervisor {
         let hello = if key.is_some() { tag::with_called(hello.encode(), &called) } else { hello.encode() };
         let call =
             LinkCall { not_there: settings.not_at(&address), address, key, timeout: settings.timeout, hello, called };
-        cx.common.links.open((id, session), call, self.link_times());
+        cx.common.links.open((id, session), call, self.link_times(), self.lease_until.is_some());
     }
 
     pub(crate) fn link_times(&self) -> Times {
@@ -184,6 +184,6 @@ impl Supervisor {
         // A node with many resources may be slow, and to call it lost would make it slower.
         let patience =
             if self.latest.is_one_of_many() { silence_limit(settings) } else { settings.timeout.max(heartbeat * 2) };
-        Times { heartbeat, patience }
+        Times { heartbeat, patience, timeout: settings.timeout }
     }
 }

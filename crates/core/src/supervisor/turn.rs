@@ -192,6 +192,14 @@ impl Supervisor {
         self.role == Role::Secondary && can_stand && wants && self.why_stay_secondary(now).is_none()
     }
 
+    /// A primary has had the time to win, and a node turns it away: as a rule the files there lack it. One that only waits for the other nodes to be
+    /// up keeps its turn, or all would start at once then.
+    fn asks_in_vain(&self, now: Instant) -> bool {
+        let is_late = self.since.as_ref().is_some_and(|(at, _)| now.since(*at) >= timing::turn_to_win(&self.settings));
+        let is_refused = |node: &String| self.members().is_some_and(|lease| lease.is_refused_by(&self.settings, node));
+        is_late && self.lease_until.is_none() && self.settings.nodes.iter().any(is_refused)
+    }
+
     /// It runs, or its `start` has failed, or it takes nothing over any more. A `start` that has failed is tried again without a turn, one
     /// heartbeat later.
     fn is_turn_over(&self, now: Instant) -> bool {
@@ -201,7 +209,7 @@ impl Supervisor {
             Role::Primary => tenure.is_some_and(|tenure| match tenure.state() {
                 State::Run => true,
                 State::Starting => tenure.attempts() > 1,
-                _ => tenure.attempts() > 0,
+                _ => tenure.attempts() > 0 || self.asks_in_vain(now),
             }),
             Role::Secondary => self.why_stay_secondary(now).is_some(),
             Role::Init | Role::Watchdog => true,

@@ -36,11 +36,17 @@ pub(crate) struct Times {
     pub(crate) heartbeat: Duration,
     /// How long the other daemon may take to answer.
     pub(crate) patience: Duration,
+    /// How long a handshake may take.
+    pub(crate) timeout: Duration,
 }
 
 impl Times {
     pub(super) fn with(self, other: Self) -> Self {
-        Self { heartbeat: self.heartbeat.min(other.heartbeat), patience: self.patience.max(other.patience) }
+        Self {
+            heartbeat: self.heartbeat.min(other.heartbeat),
+            patience: self.patience.max(other.patience),
+            timeout: self.timeout.min(other.timeout),
+        }
     }
 }
 
@@ -60,6 +66,10 @@ pub(super) struct Link {
     pub(super) silence: Option<(Instant, Instant)>,
     /// It is being opened beside this one.
     pub(super) second: Option<LinkId>,
+    /// Those that have come to nothing in this silence.
+    pub(super) seconds: usize,
+    /// Sessions wait for it that the other node turns away, each in a handshake of its own.
+    pub(super) has_unwelcome: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -77,6 +87,8 @@ pub(super) struct Session {
     pub(super) owner: Owner,
     pub(super) hello: Vec<u8>,
     pub(super) is_up: bool,
+    /// A lease runs out while it waits.
+    pub(super) is_urgent: bool,
 }
 
 impl Link {
@@ -95,6 +107,8 @@ impl Link {
             last_round: 0,
             silence: None,
             second: None,
+            seconds: 0,
+            has_unwelcome: false,
         }
     }
 
@@ -105,6 +119,16 @@ impl Link {
 
     pub(super) fn is_like(&self, other: &Self) -> bool {
         (&self.call.address, &self.call.key) == (&other.call.address, &other.call.key)
+    }
+
+    /// Whether a session may wait for its handshake. An urgent one does not wait for one that will be refused: that may take a whole timeout.
+    pub(super) fn is_fresh_for(&self, session: &Session) -> bool {
+        let is_as_urgent = |first| self.sessions.get(&first).is_some_and(|first| first.is_urgent);
+        match self.state {
+            State::Wanted => true,
+            State::Opening(first) => !self.has_unwelcome || !session.is_urgent || is_as_urgent(first),
+            State::Shared | State::Plain => false,
+        }
     }
 
     /// It does the work of that one, too.
@@ -138,15 +162,17 @@ impl Link {
         others.into_values().collect()
     }
 
-    fn open(&self, id: LinkId, number: u64, session: &Session) -> Action {
+    fn open(&self, id: LinkId, number: u64, session: &Session, timeout: Duration) -> Action {
         let hello = bundle::with_first_session(List::decode(&session.hello).unwrap_or_default(), number);
-        Action::OpenLink(id, Box::new(LinkCall { hello, ..self.call.clone() }))
+        Action::OpenLink(id, Box::new(LinkCall { hello, timeout, ..self.call.clone() }))
     }
 
     /// Opens it, or says what waits. The last words of a link without sessions wait for no answer.
     pub(super) fn send(&mut self, now: Instant, id: LinkId, out: &mut Vec<Action>) {
-        if let (State::Wanted, Some((number, session))) = (self.state, self.sessions.first_key_value()) {
-            out.push(self.open(id, *number, session));
+        if self.state == State::Wanted
+            && let Some((number, session)) = self.sessions.iter().min_by_key(|(_, session)| !session.is_urgent)
+        {
+            out.push(self.open(id, *number, session, self.call.timeout));
             self.state = State::Opening(*number);
         }
         while self.state == State::Plain
@@ -176,6 +202,7 @@ impl Link {
         let answered = is_next.then(|| self.unanswered.pop_front()).flatten();
         if is_next || self.unanswered.is_empty() {
             (self.silence, self.second) = (self.unanswered.front().map(|_| (now, now)), None);
+            self.seconds = 0;
         }
         answered.map_or_else(Vec::new, |(_, again)| again)
     }
@@ -190,12 +217,20 @@ impl Link {
         Some(self.silence.filter(|_| self.second.is_none())?.1 + (self.times.heartbeat / SECOND_PARTS).max(LEAST_WAIT))
     }
 
+    /// Each attempt is in the name of another resource, as the other node may turn one away. The first is as quick as the quickest resource.
     pub(super) fn open_second(&mut self, id: LinkId, out: &mut Vec<Action>) {
         self.second = Some(id);
-        out.extend(self.sessions.values().next().map(|session| self.open(id, NOBODY, session)));
+        let attempt = u32::try_from(self.seconds + 1).unwrap_or(u32::MAX);
+        let timeout = self.times.timeout.saturating_mul(attempt).min(self.call.timeout.max(self.times.timeout));
+        let session = self.sessions.values().nth(self.seconds % self.sessions.len().max(1));
+        out.extend(session.map(|session| self.open(id, NOBODY, session, timeout)));
     }
 
-    pub(super) fn lose_second(&mut self, now: Instant) {
-        (self.silence, self.second) = (self.silence.map(|(since, _)| (since, now)), None);
+    /// `is_answer`: the node is there, so the next resource asks at once.
+    pub(super) fn lose_second(&mut self, now: Instant, is_answer: bool) {
+        (self.second, self.seconds) = (None, self.seconds + 1);
+        if !is_answer || self.seconds >= self.sessions.len() {
+            self.silence = self.silence.map(|(since, _)| (since, now));
+        }
     }
 }

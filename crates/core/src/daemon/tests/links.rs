@@ -268,3 +268,51 @@ proptest! {
         net.until(s(30), |net| net.detail(A, "q").votes.unwrap() + net.detail(A, "r").votes.unwrap() == 6);
     }
 }
+
+#[test]
+fn a_resource_that_calls_again_does_not_wait_behind_those_that_are_refused() {
+    let mut net = Net::calm(&["r"]);
+    net.delay = ms(300);
+    let new: Vec<_> = (0..20).map(|number| format!("x{number}")).collect();
+    let all: Vec<&str> = new.iter().map(|name| name.as_str()).chain(["r"]).collect();
+    net.reload(A, &file(&all));
+    net.wait(s(10));
+    net.forget();
+    net.reset(A);
+    net.wait(s(10));
+    net.assert_undisturbed();
+}
+
+#[test]
+fn a_second_link_that_is_refused_for_one_resource_is_opened_for_the_next() {
+    let q = "q timeout 20 lease 30";
+    let mut net = Net::calm(&[q, "r"]);
+    for at in [B, C] {
+        net.reload(at, &file(&[&keyed(q, "one"), "r"]));
+    }
+    net.wait(s(10));
+    net.forget();
+    net.silence(A);
+    net.wait(s(10));
+    net.assert_undisturbed();
+}
+
+#[test]
+fn a_second_link_is_not_waited_for_as_long_as_the_slowest_resource_would() {
+    let mut net = Net::calm(&["r lease 8", "q timeout 20 lease 60"]);
+    net.cut_off(A);
+    net.wait(s(2));
+    net.nodes[A].is_cut_off = false;
+    net.wait(s(12));
+    net.assert_undisturbed();
+}
+
+#[test]
+fn a_primary_that_the_other_nodes_refuse_holds_up_no_takeover_of_another_resource() {
+    let mut net = Net::calm(&["r"]);
+    let x = "resource x { on a { remote 10.0.0.2 10.0.0.3 } on b { remote 10.0.0.1 10.0.0.3 role_on_start primary } on c { remote 10.0.0.1 10.0.0.2 } }";
+    net.reload(B, &format!("max_hooks 1 {}{x}", file(&["r"])));
+    net.wait(s(1));
+    net.cut_off(A);
+    net.until(s(15), |net| net.runs(B, "r"));
+}
