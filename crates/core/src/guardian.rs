@@ -46,6 +46,8 @@ pub struct Guardian {
     daemon: Daemon,
     /// It exits as soon as nothing vital is under way.
     leaves: bool,
+    /// The fence script runs for this host. It would die of its next word if nobody read that.
+    is_fencing: bool,
     /// When it tries anew to end the resource, and after which pause.
     retry_at: Option<Instant>,
     retry_pause: Duration,
@@ -81,6 +83,7 @@ impl Guardian {
             will: Will::default(),
             daemon: Daemon::There,
             leaves: false,
+            is_fencing: false,
             retry_at: None,
             retry_pause: FIRST_RETRY,
             account: Account {
@@ -254,7 +257,8 @@ impl Guardian {
     fn try_on(&mut self, now: Instant, is_asked: bool) {
         let has_given_up = self.will.state == State::Failed && !self.runner.is_open() && !self.runner.is_ending();
         let at = self.retry_at.filter(|_| !is_asked).unwrap_or(now + self.retry_pause);
-        let is_its_task = if let Daemon::Gone(until) = self.daemon { now < until } else { !self.leaves };
+        let is_its_task =
+            if let Daemon::Gone(until) = self.daemon { now < until } else { !self.leaves || self.is_fencing };
         self.retry_at = (has_given_up && is_its_task).then_some(at);
         if self.retry_at.take_if(|at| now >= *at).is_some() {
             self.retry_pause =
@@ -336,13 +340,15 @@ impl Guardian {
         match self.resource().on_stop_failure {
             StopFailure::Log => {}
             StopFailure::Fence => {
-                self.out.extend([Action::Event(Event::Fencing { node, is_again: false }), Action::FenceMyself])
+                self.is_fencing = true;
+                self.out.extend([Action::Event(Event::Fencing { node, is_again: false }), Action::FenceMyself]);
             }
             StopFailure::Reboot => self.out.extend([Action::Event(Event::Rebooting), Action::Reboot]),
         }
     }
 
     fn fenced_itself(&mut self, exit: Exit, output: Vec<String>) {
+        self.is_fencing = false;
         let node = self.charge.node.clone();
         self.event(match exit {
             Exit::Code(0) => Event::Fenced { node },
@@ -357,7 +363,7 @@ impl Guardian {
 
     fn finish_turn(&mut self, is_asked: bool) -> Vec<Action> {
         let (is, deeds) = (self.runner.is(), core::mem::take(&mut self.account.deeds));
-        if self.leaves && !is.is_vital && self.retry_at.is_none() {
+        if self.leaves && !is.is_vital && !self.is_fencing && self.retry_at.is_none() {
             self.out.extend(self.runner.hooks().running().map(Action::KillHook));
             self.out.push(Action::Exit);
         }

@@ -1,5 +1,5 @@
 //! What a worker does while no daemon is there, noted beside its lock: it passes that on to the daemon that adopts it, or the next worker
-//! does, so that it stands in the history. The log has it at once. Beside the pidfile it is noted in the same way that a daemon was killed.
+//! does, so that it stands in the history. The log has it at once. Beside the pidfile it is noted in the same way how a daemon has ended.
 
 use std::fs;
 use std::io::{self, Write as _};

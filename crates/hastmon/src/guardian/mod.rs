@@ -10,6 +10,7 @@ mod promises;
 mod remains;
 mod script;
 mod sleep;
+mod term;
 mod to_daemon;
 mod watch;
 
@@ -40,6 +41,7 @@ use self::promises::Promises;
 use self::remains::Remains;
 use self::script::Scripts;
 use self::sleep::Sleeper;
+use self::term::Term;
 use self::to_daemon::{Daemon, Heard};
 use self::watch::Watcher;
 use crate::door::Door;
@@ -109,6 +111,7 @@ struct Life {
     guardian: Box<Guardian>,
     daemon: Daemon,
     sleeper: Sleeper,
+    term: Term,
     files: Files,
     scripts: Scripts,
     remains: Rc<Remains>,
@@ -122,6 +125,8 @@ struct Life {
     first: Vec<Action>,
     /// The daemon has said that it leaves: its end is no fault.
     is_forewarned: bool,
+    /// A thread is on its way to reboot this host, and would end with this process.
+    reboots: bool,
     is_over: bool,
 }
 
@@ -163,6 +168,8 @@ async fn begin(daemon: OwnedFd) -> io::Result<Option<Box<Life>>> {
         inbox,
         first,
         is_forewarned: false,
+        term: Term::default(),
+        reboots: false,
         is_over: false,
         secondaries: Secondaries::default(),
     })))
@@ -228,9 +235,11 @@ impl Life {
             let deadline = self.guardian.next_deadline();
             let look = self.daemon.is_gone().then(|| clock::now() + LOOK_ALONE_EVERY);
             let beat = self.secondaries.beat(&self.guardian, self.daemon.is_gone());
+            let has_daemon = !self.daemon.is_gone();
             let (input, caller) = tokio::select! {
                 () = self.daemon.talk() => (None, None),
                 Some(input) = self.inbox.recv() => (Some(*input), None),
+                () = self.term.comes(has_daemon) => (Some(Input::Dismissed), None),
                 caller = caller(self.files.door()) => (Some(Input::Timer), Some(caller)),
                 () = self.sleeper.until(deadline.into_iter().chain(look).chain(beat).min(), self.guardian.permit_ends()) => (Some(Input::Timer), None),
             };
@@ -259,11 +268,17 @@ impl Life {
         // The last words shall be heard, but nobody who is stuck can hold up the end.
         let last_words = async { tokio::join!(self.daemon.say_all(), self.scripts.all_started()) };
         let _ = tokio::time::timeout(FAREWELL_TIME, last_words).await;
+        if self.reboots {
+            tokio::time::sleep(FAREWELL_TIME).await;
+        }
         self.files.remove(self.remains.is_forgotten());
     }
 
     /// Lets the next daemon find this worker, and answers one that has.
     fn wait_for_daemon(&mut self, caller: Option<Channel>) {
+        if let Err(error) = self.term.catch() {
+            ::log::debug!("SIGTERM would leave the resource running: {error}");
+        }
         if let Err(error) = self.files.open_door(&self.guardian) {
             if self.guardian.waiting().is_some() {
                 self.files.tell_unfound(&error);
@@ -360,7 +375,10 @@ impl Life {
                 Action::KillHook(id) => self.scripts.signal(id, Signal::KILL),
                 Action::Tell(account) => self.daemon.tell(FromWorker::Dated(clock::now(), account)),
                 Action::FenceMyself => self.scripts.fence(resource),
-                Action::Reboot => script::reboot(&resource.name),
+                Action::Reboot => {
+                    self.reboots = true;
+                    script::reboot(&resource.name);
+                }
                 Action::Event(event) => {
                     let event = match event {
                         Event::AwaitsDaemon { span, fenced_in } if self.is_forewarned => {

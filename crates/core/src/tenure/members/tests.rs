@@ -267,6 +267,11 @@ fn a_primary_that_could_not_stop_keeps_its_votes_bound_and_does_what_is_configur
         let others = |action: &Action| matches!(action, Action::FenceMyself | Action::Reboot) && !wanted(action);
         assert_eq!(cluster.count(others), 0, "{inside}");
         assert!(cluster.told().contains(&Event::MayStillRun));
+        if fences(&cluster) > 0 {
+            assert_eq!(cluster.bench.farewell, None, "the script runs");
+            cluster.give(Input::FenceExited(Exit::Code(1), Vec::new()));
+            cluster.wait(s(10));
+        }
         assert!(cluster.bench.farewell.is_some());
     }
 }

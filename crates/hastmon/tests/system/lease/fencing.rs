@@ -276,6 +276,17 @@ fn a_node_that_cannot_stop_in_time_has_itself_fenced_before_it_tries_again() {
     assert_eq!(lab.count("a", "fence res a"), 1, "it is called once");
 }
 
+#[test]
+fn a_worker_whose_stop_fails_at_once_waits_for_the_script_that_turns_its_host_off() {
+    let lab = plan(&["a", "b", "w"]).loopback();
+    lab.fence_by("[ $3 = $node ] || exit 1; sleep 3; echo switching >&2", "\ton_stop_failure fence\n");
+    lab.run_standard();
+    lab.may_overlap();
+    lab.before("a", "stop", "exit 1");
+    ["b", "w"].iter().for_each(|node| _ = lab.stop(node));
+    wait_line(&lab, "a", &["a is off, says the fence script"]);
+}
+
 /// By the kernel the daemon and all that it starts may not reboot anything, and the trigger for that is a file of this test where there is one.
 #[test]
 fn a_node_that_cannot_stop_in_time_reboots_by_the_kernel_itself_before_it_tries_again() {
