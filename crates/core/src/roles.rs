@@ -31,9 +31,11 @@ impl Kept {
 
 impl Roles {
     /// Not those of primaries: one that runs something waits for the next daemon, and another node may have taken over from one that does not.
+    /// Where the file gives it no role it stands by then.
     pub fn of(resources: &[Supervisor]) -> Self {
         let kept = |of: &Supervisor| {
             let (role, in_file) = (of.role(), of.settings().role_on_start);
+            let role = if (role, in_file) == (Role::Primary, Role::Init) { Role::Secondary } else { role };
             let is_kept = role != in_file && role != Role::Primary && !of.is_to_be_primary();
             is_kept.then(|| (of.settings().name.clone(), Kept { role, in_file }))
         };
@@ -86,6 +88,7 @@ mod tests {
         assert_eq!(after_restart(Secondary, Primary, Primary), Secondary, "no failback");
         assert_eq!(after_restart(Init, Secondary, Watchdog), Watchdog);
         assert_eq!(after_restart(Primary, Secondary, Secondary), Secondary, "nothing waits");
+        assert_eq!(after_restart(Primary, Init, Init), Secondary, "it has a part in it still");
     }
 
     #[test]

@@ -5,7 +5,7 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
 use super::{Action, Daemon, MAX_NAMES, Pass, PeerProtocol};
-use crate::config::{Config, Resource};
+use crate::config::{Config, Resource, StopFailure};
 use crate::daemon::renames::Leavers;
 use crate::daemon::resources::Resources;
 use crate::event::Event;
@@ -150,7 +150,7 @@ impl Daemon {
             let voters = Voters::new(heritage.voters.iter().cloned());
             let Some(like) = config.resources.iter().find(|other| Voters::of(other) == voters) else { continue };
             let lease = heritage.terms.map_or(like.lease, |terms| terms.lease);
-            let settings = Resource { name: name.clone(), lease, pidfile: None, ..runs.in_place_of(like) };
+            let settings = Resource { lease, ..borrowed_for(name, &runs.in_place_of(like)) };
             let mut supervisor = Supervisor::new(cx.now, settings, &config.node, false);
             supervisor.vote_after(&mut cx, None);
             supervisor.take_up(&mut cx, core::mem::take(earlier));
@@ -187,7 +187,7 @@ impl Daemon {
         let mut list = self.resources.take();
         let mut cx = Context { now: pass.now, common: &mut self.common, out: pass.out };
         for record in forgotten {
-            let settings = Resource { name: record.resource.clone(), kill_timeout: None, ..like.clone() };
+            let settings = Resource { kill_timeout: None, ..borrowed_for(&record.resource, &like) };
             let settings = record.runs.as_ref().map(|runs| runs.in_place_of(&settings)).unwrap_or(settings);
             let mut supervisor =
                 Supervisor::new(cx.now, settings, &self.config.node, self.peers == PeerProtocol::Legacy);
@@ -197,4 +197,9 @@ impl Daemon {
         }
         self.resources = Resources::new(list);
     }
+}
+
+/// The settings of another resource for one that has left the file. A `stop` that fails must not reboot the host under the one that has asked for that.
+fn borrowed_for(name: &str, like: &Resource) -> Resource {
+    Resource { name: name.to_string(), pidfile: None, on_stop_failure: StopFailure::Log, ..like.clone() }
 }

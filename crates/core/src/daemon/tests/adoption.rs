@@ -182,6 +182,17 @@ fn what_has_left_the_file_does_not_get_the_settings_of_another_resource() {
     assert_eq!((is_told("q"), is_told("r")), (1, 0));
 }
 
+#[test]
+fn what_was_left_and_has_left_the_file_is_not_stopped_with_the_reboot_of_another_resource() {
+    let config = crate::testing::lease::lease_config(&["b", "c"], "", "on_stop_failure reboot");
+    let left = crate::succession::Left { runs: crate::started::Started::by(&config.resources[0]), is_in_hand: false };
+    let found = crate::succession::Found { left: [("old".into(), left)].into(), ..Default::default() };
+    let (daemon, _) =
+        crate::testing::DaemonBench::bare(Default::default(), config, crate::daemon::PeerProtocol::Lease, found);
+    let old = daemon.resources().iter().find(|other| other.settings().name == "old").unwrap();
+    assert_eq!(old.settings().on_stop_failure.as_str(), "log");
+}
+
 /// That of the lease which `a` holds.
 fn epoch(net: &Net, name: &str) -> Option<u64> {
     let detail = net.detail(A, name);
