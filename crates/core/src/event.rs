@@ -618,6 +618,15 @@ pub enum Event {
     /// The main daemon was killed for its silence.
     #[error("hastmon has hung, and was killed so that the next one goes on with its leases and votes")]
     DaemonHung,
+    /// The main daemon has ended, and not in order.
+    #[error("hastmon has died: it has crashed, or was killed")]
+    DaemonDied,
+    /// The one that was to follow it has ended at its start.
+    #[error("hastmon does not start again: exit code {code}")]
+    DaemonNotStarted {
+        /// As in hastmon(8).
+        code: u8,
+    },
     /// A daemon that starts finds a resource running that is not in its file.
     #[error("the file has it no more since hastmon was started again: stopping it")]
     Removed,

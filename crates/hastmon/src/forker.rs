@@ -65,7 +65,11 @@ pub fn main() -> ExitCode {
     let began = clock::now();
     match serve() {
         Ok(End::Worker(channel)) => guardian::main(channel),
-        Ok(End::DaemonDied) if again.is_empty() => ExitCode::SUCCESS,
+        // Whoever has started it says so in the log.
+        Ok(End::DaemonDied) if again.is_empty() => {
+            guardian::alone::note(&pidfile, &Event::DaemonDied);
+            ExitCode::SUCCESS
+        }
         Ok(End::Farewell) => ExitCode::SUCCESS,
         Ok(end @ (End::DaemonDied | End::DaemonHung)) => follow(&end, &pidfile, &again, clock::now().since(began)),
         Err(error) => {
@@ -104,25 +108,20 @@ fn follow(end: &End, pidfile: &Path, again: &[OsString], lived: Duration) -> Exi
     log::init(0);
     // In the background nobody reads what it prints.
     let _ = log::to_place_of_loop(again.is_empty());
-    if matches!(end, End::DaemonHung) {
-        guardian::alone::note(pidfile, &Event::DaemonHung);
-        crate::log_event(None, &Event::DaemonHung);
-    }
-    let code = if again.is_empty() { sysexits::OK } else { try_to_start(end, again, lived) };
+    tell(pidfile, if matches!(end, End::DaemonHung) { &Event::DaemonHung } else { &Event::DaemonDied });
+    let code = if again.is_empty() { sysexits::OK } else { try_to_start(pidfile, again, lived) };
     log::flush();
     ExitCode::from(code)
 }
 
 #[expect(clippy::disallowed_methods, reason = "nobody asks this process for anything any more")]
-fn try_to_start(end: &End, again: &[OsString], lived: Duration) -> u8 {
+fn try_to_start(pidfile: &Path, again: &[OsString], lived: Duration) -> u8 {
     let [deaths, directory, name, args @ ..] = again else { return sysexits::SOFTWARE };
     let before: u32 = deaths.to_str().and_then(|deaths| deaths.parse().ok()).unwrap_or_default();
     let deaths = if lived < SHORT_LIFE { before.saturating_add(1) } else { 0 };
     if deaths > FOLLOWED_AT_ONCE {
         ::log::error!("hastmon has died {} after its start; it is started again in {PAUSE:?}", Told(lived));
         thread::sleep(PAUSE);
-    } else if matches!(end, End::DaemonDied) {
-        ::log::error!("hastmon has died, and is started again");
     }
     if let Err(error) = std::env::set_current_dir(directory) {
         ::log::warn!("the directory in which hastmon was started is gone: {error}");
@@ -131,12 +130,18 @@ fn try_to_start(end: &End, again: &[OsString], lived: Duration) -> u8 {
         match background::start(name, args.iter().cloned(), Some(deaths)) {
             // Or somebody else has been quicker.
             sysexits::OK | sysexits::TEMPFAIL => return sysexits::OK,
-            code => ::log::error!("hastmon does not start again: exit code {code}"),
+            code => tell(pidfile, &Event::DaemonNotStarted { code }),
         }
         thread::sleep(NEXT_TRY);
     }
     ::log::error!("hastmon is not tried any more");
     sysexits::TEMPFAIL
+}
+
+/// In the log now, and in the history when the next daemon is there.
+fn tell(pidfile: &Path, event: &Event) {
+    guardian::alone::note(pidfile, event);
+    crate::log_event(None, event);
 }
 
 /// Why a forker forks no more.

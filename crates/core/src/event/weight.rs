@@ -64,7 +64,9 @@ impl Event {
             Self::HookEnded { hook, outcome, .. } => level_of_hook(*hook, outcome),
             Self::RoleChanged { reason, .. } => level_of_change(reason),
             Self::MayStillRun | Self::LeftAlone | Self::Rebooting | Self::WorkerKilled(_) => Level::Error,
-            Self::DaemonHung | Self::LeftBehind { .. } => Level::Error,
+            Self::DaemonHung | Self::DaemonDied | Self::DaemonNotStarted { .. } | Self::LeftBehind { .. } => {
+                Level::Error
+            }
             Self::VotersDiffer { .. } | Self::VotersUnproven { .. } | Self::FenceFailed { .. } => Level::Error,
             Self::NotRecorded { .. } | Self::RecordUnreadable { .. } | Self::RecordLost { .. } => Level::Error,
             Self::PauseNotRecorded { .. } | Self::HistoryFailed { .. } | Self::ReloadFailed { .. } => Level::Error,

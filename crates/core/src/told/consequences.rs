@@ -25,6 +25,8 @@ pub struct Consequences {
     pub after_killed_daemon: Duration,
     /// From the last sign of a primary that loses its power until the resource runs elsewhere, when its `start` takes all of its time.
     pub longest_interruption: Duration,
+    /// Of two hosts with a fence script: from the end of the daemon of the standby until its host is turned off, at least.
+    pub standby_fenced: Option<Duration>,
     /// The nodes that vote.
     pub nodes: Vec<String>,
     /// Votes that make a primary.
@@ -108,6 +110,7 @@ pub fn consequences(resource: &Resource, nodes: &[Node]) -> Consequences {
         takeover,
         after_killed_daemon: takeover,
         longest_interruption: takeover.saturating_add(resource.start_timeout),
+        standby_fenced: timing::fenced_after(resource, Role::Secondary),
         nodes: resource.nodes.clone(),
         needed: voters.majority(),
         may_fail,
@@ -211,7 +214,9 @@ mod tests {
         let pair = of(&["b"], &[Primary, Secondary], "");
         warns(&pair, "two nodes only (a b)");
         assert_eq!(pair.may_fail, 0);
+        assert_eq!(pair.standby_fenced, None);
         let pair = of(&["b"], &[Primary, Secondary], "fence /off");
+        assert_eq!(pair.standby_fenced, Some(s(2)));
         assert!(pair.may_fail == 1 && !pair.warnings.iter().any(|warning| warning.contains("two nodes")), "{pair:?}");
         warns(&of(&["b", "c"], &[Primary, Watchdog, Watchdog], ""), "a is the only node that can run it");
         warns(&of(&["b", "c"], &[Init, Init, Watchdog], ""), "role_on_start is init");

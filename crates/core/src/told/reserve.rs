@@ -17,6 +17,7 @@ use crate::wire::detail::HASTMON_IS_OFF;
 const LISTENS_ELSEWHERE: &str = "connection refused. Either its file has another address or port for it: copy the file from here, and call \
                                  hastmonctl reload there; or hastmon does not run there: start it";
 
+const TURNED_OFF: &str = "the fence script has turned it off: switch it on when it is mended";
 /// What is to be done where a node has another secret: which one is right, nobody but the administrator knows.
 const SAME_SECRET: &str = "copy the file with the right one to the other node, and call hastmonctl reload there";
 
@@ -115,6 +116,7 @@ pub(crate) fn reserve(now: Instant, supervisor: &Supervisor) -> Option<Reserve> 
         match unreached(node) {
             // Its worker lives, so as a rule its daemon does, too.
             Lack::Answer if why.starts_with(HASTMON_IS_OFF) => lacks(node, Lack::Answer, LISTENS_ELSEWHERE),
+            Lack::Reach if peers.fence.turned_off() == Some(node) => lacks(node, Lack::Reach, TURNED_OFF),
             what => lacks(node, what, why),
         }
     }

@@ -25,7 +25,7 @@ pub(crate) fn leave(args: &CtlArgs, for_service: bool) -> Result<u8, ControlErro
         return Ok(sysexits::OK);
     }
     // One that the next daemon refuses would leave what runs without anybody.
-    if for_service || args.control.is_none() {
+    if for_service || args.control.is_none() || args.common.config.is_some() {
         Source::new(&args.common)?.load().inspect_err(|_| {
             log::error!(
                 "The next hastmon would refuse the configuration. {}",

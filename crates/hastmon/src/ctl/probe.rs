@@ -82,6 +82,14 @@ mod tests {
     }
 
     #[test]
+    fn what_is_wrong_with_many_is_said_once() {
+        let of = |name| entry(name, State::Run, Some("a"), &[(false, if name == "db" { "late" } else { "paused" })]);
+        let all = ["r1", "db", "r2", "r3", "r4"].map(of);
+        assert_eq!(line(Ok(&all)).0, "WARNING: 5 of 5 resources run; r1 and 3 more: paused; db: late\n");
+        assert!(line(Ok(&all[..4])).0.ends_with("r1: paused; db: late; r2: paused; r3: paused\n"));
+    }
+
+    #[test]
     fn what_runs_nowhere_is_not_well_in_the_role_init_either() {
         let code = |runs_on, voters| {
             let mut entry = entry("web", State::Unknown, runs_on, &[]);

@@ -1,6 +1,7 @@
 //! What hastmonctl shows to people, and to programs: a summary and colours on a terminal, JSON, sentences. Decides how it looks; what is
 //! wrong was decided by the daemon.
 
+use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::io::{self, IsTerminal as _};
 use std::time::Duration;
@@ -90,16 +91,30 @@ pub(crate) fn summarize<'a>(entries: impl Iterator<Item = &'a Entry<ResourceStat
         (1, true) => ("resource", "is known to run"),
         (_, true) => ("resources", "are known to run"),
     };
-    let in_words = |entry: &Entry<ResourceStatus>| {
+    let in_words = |entry: &'a Entry<ResourceStatus>| {
         let troubles = troubles(entry);
         let words: Vec<&str> = troubles.iter().map(|trouble| trouble.text.as_str()).collect();
         let is_grave = troubles.iter().any(|trouble| trouble.is_grave);
-        (!troubles.is_empty()).then(|| (is_grave, format!("{}: {}", entry.resource, words.join(", "))))
+        (!troubles.is_empty()).then(|| (entry.resource.as_str(), (is_grave, words.join(", "))))
     };
     Summary {
         counts: format!("{runs} of {all} {resources} {verb}{down}"),
-        troubles: entries.filter_map(in_words).collect(),
+        troubles: each_once(&entries.filter_map(in_words).collect::<Vec<_>>()),
     }
+}
+
+/// What is wrong with more resources than this is said once: a lost node is missed by all of them, and a pager shows one line.
+const MAX_ALIKE: usize = 3;
+
+/// Puts the names of the resources in front of their troubles.
+fn each_once(all: &[(&str, (bool, String))]) -> Vec<(bool, String)> {
+    let mut alike = BTreeMap::new();
+    all.iter().for_each(|(name, trouble)| alike.entry(trouble).or_insert((name, 0)).1 += 1);
+    let told = all.iter().filter_map(|(name, trouble @ (is_grave, words))| match *alike.get(trouble)? {
+        (_, ..=MAX_ALIKE) => Some((*is_grave, format!("{name}: {words}"))),
+        (first, count) => (first == name).then(|| (*is_grave, format!("{name} and {} more: {words}", count - 1))),
+    });
+    told.collect()
 }
 
 fn summary<'a>(entries: impl Iterator<Item = &'a Entry<ResourceStatus>> + Clone, screen: Screen) -> String {

@@ -5,17 +5,19 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
-use std::sync::mpsc::{Receiver, SyncSender, TrySendError, channel, sync_channel};
+use std::sync::mpsc::{Receiver, channel};
 use std::thread;
 use std::time::Duration;
 
 use rustix::fs::OFlags;
+use tokio::sync::mpsc::{self, error::TrySendError};
 
 use super::{MAX_LINE, Record, Segment, segments};
 use crate::os::file::open_own;
 
-/// Records that may wait for the disk: a few hundred bytes each, and more than a failover of many resources brings in a second.
-const MAX_WAITING: usize = 1024;
+/// Records that may wait for the disk: a few hundred bytes each. A restart brings about ten for each resource at once, while this thread
+/// is the last to get the processor.
+const MAX_WAITING: usize = 32 << 10;
 /// A segment is this part of the whole, so that what is removed at once is little,
 const SEGMENT_PARTS: u64 = 16;
 /// and no larger than this: the last events are found without reading more.
@@ -45,7 +47,7 @@ enum Job {
 /// The way to the thread.
 #[derive(Debug)]
 pub(crate) struct Writer {
-    jobs: SyncSender<Job>,
+    jobs: mpsc::Sender<Job>,
     ended: Receiver<()>,
 }
 
@@ -64,14 +66,15 @@ impl Writer {
         limit: u64,
         mut tell: impl FnMut(Trouble) -> bool + Send + 'static,
     ) -> io::Result<Self> {
-        let (jobs, waiting) = sync_channel(MAX_WAITING);
+        // This kind takes memory only for what waits.
+        let (jobs, mut waiting) = mpsc::channel(MAX_WAITING);
         let (end, ended) = channel();
         let thread = thread::Builder::new().name("history".to_string()).stack_size(STACK);
         thread.spawn(move || {
             crate::os::realtime::step_back();
             let mut history = History::new(directory, limit);
             let mut told = None;
-            for job in waiting {
+            while let Some(job) = waiting.blocking_recv() {
                 match job {
                     Job::Limit(limit) => history.limit = limit,
                     Job::Record(record) => {

@@ -130,6 +130,16 @@ fn a_daemon_that_leaves_is_no_reason_for_a_warning_until_none_follows() {
 }
 
 #[test]
+fn leave_does_nothing_with_a_file_that_the_next_daemon_would_refuse() {
+    let lab = running();
+    let wrong = lab.pidfile("a").with_extension("conf");
+    std::fs::write(&wrong, "resource {").unwrap();
+    let mut leave = std::process::Command::new(crate::support::lab::hastmonctl());
+    leave.arg("-c").arg(wrong).arg("--control").arg(lab.control_socket("a")).arg("leave");
+    assert_eq!((run(&mut leave).code, lab.is_up("a")), (78, true));
+}
+
+#[test]
 fn leave_without_a_daemon_says_that_there_is_none() {
     let left = Plan::new(&["a", "b", "w"]).lease().loopback().ctl("a", &["leave"]);
     assert!(left.code != 0 && left.stderr.contains("Cannot reach hastmon"), "{left:?}");
@@ -149,6 +159,7 @@ fn a_daemon_in_the_background_that_dies_is_started_again_by_itself() {
     wait_for("another daemon is there", || pid().is_some_and(|pid| pid != first && process::alive(pid)));
     lab.wait_status("a", "primary", "run");
     assert_undisturbed(&lab, before);
+    wait_for("the history tells of it", || lab.ctl_history("a", &[]).contains("hastmon has died"));
     // One that is stopped stays so.
     let second = pid().unwrap();
     process::signal(second, Signal::TERM);

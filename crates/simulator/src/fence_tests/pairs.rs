@@ -19,6 +19,7 @@ fn of_two_hosts_the_one_that_is_left_takes_over() {
         world.run_for(BEAT * 100);
         assert_eq!(fenced(&world), [(B, A)], "seed {seed}");
         assert!(world.has_run_for(BEAT * 90), "without the vote of a");
+        assert!(world.status(B).unwrap().lacking[0].1.contains("the fence script has turned it off"));
         // It is asked like any voter then.
         world.apply(Fault::Boot(A));
         world.run_for(BEAT * 20);

@@ -337,6 +337,9 @@ fn write_consequences(text: &mut String, name: &str, found: &Consequences, now: 
             seconds(found.longest_interruption, &format!("{fence} (with a start that takes all of its time)"));
         row("longest interruption", longest)?;
     }
+    if let Some(after) = found.standby_fenced {
+        row("a silent standby is turned off after", seconds(after, " at the earliest"))?;
+    }
     let may_fail = if found.may_fail == 0 { "none".to_string() } else { format!("any {}", found.may_fail) };
     // Of two nodes the one that is left has the other one turned off, and needs no vote of it.
     let needed = if nodes == 2 && found.may_fail > 0 { String::new() } else { format!("{} needed, ", found.needed) };

@@ -147,7 +147,8 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let program = directory.path().join("sleep");
         let sleep = ["/usr/bin/sleep", "/bin/sleep"].into_iter().find(|path| Path::new(path).exists()).unwrap();
-        std::fs::copy(sleep, &program).unwrap();
+        // By another process: the child of a test beside this one would hold it open for writing, and it could not be run.
+        assert!(Command::new("cp").arg(sleep).arg(&program).status().unwrap().success());
         let mut child = Command::new(&program).arg("1000").spawn().unwrap();
         let service = Service {
             pid: Some(child.id()),
