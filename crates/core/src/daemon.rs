@@ -17,6 +17,7 @@ use crate::supervisor::{Common, Context, Supervisor, WorkerExit};
 use crate::time::{Duration, Instant};
 use crate::told::explain::refusal;
 use crate::ways::{self, Ways};
+use crate::wire::bundle;
 use crate::wire::bundle::Echo;
 use crate::wire::nv::List;
 
@@ -70,7 +71,6 @@ pub struct Daemon {
     unknown: BTreeSet<String>,
     floods: RateLimit,
     reloads: Reloads,
-    stopping: bool,
     /// When one more resource is ended, then.
     next_leaves: Instant,
     /// It was told then to leave what runs to the next daemon.
@@ -129,7 +129,7 @@ impl Daemon {
             unknown: BTreeSet::new(),
             floods: RateLimit::default(),
             reloads: Reloads::default(),
-            stopping: false,
+
             next_leaves: now,
             makes_way_since: None,
             peers,
@@ -164,7 +164,7 @@ impl Daemon {
         let mut pass = Pass { now, out: &mut out };
         self.hear(&mut pass, input);
         self.settle(&mut pass);
-        if self.stopping && self.resources.is_empty() {
+        if self.common.stopping && self.resources.is_empty() {
             out.push(Action::Exit);
         } else if self.has_made_way(now) {
             out.push(Action::Leave);
@@ -342,12 +342,14 @@ impl Daemon {
         }
         self.common.links.flush(now, pass.out);
         self.answer_waiting(pass);
-        self.connections.pack(pass.out);
+        self.connections.pack(self.common.stopping, pass.out);
     }
 
     /// Another node has answered over a link.
     fn on_answer(&mut self, pass: &mut Pass<'_>, link: LinkId, message: &List) {
-        self.common.links.node(link).into_iter().for_each(|node| self.common.rivals.note_heard(pass.now, node));
+        if let Some(node) = self.common.links.node(link) {
+            self.common.rivals.note_answer(pass.now, node, bundle::is_of_one_that_ends(message));
+        }
         for (id, began, echo) in self.common.links.on_said(pass.now, link, message, pass.out) {
             self.calmly(pass, id, |supervisor, cx| {
                 if echo != Echo::Other {

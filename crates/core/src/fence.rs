@@ -15,7 +15,6 @@ use crate::lease::{Voters, with_drift};
 use crate::pair::{STEP_BEATS, head_start, is_fenced_pair, is_pair};
 use crate::time::{Duration, Instant};
 use crate::timing::terms;
-use crate::types::Role;
 use crate::wire::peer::Heard;
 
 pub(crate) mod missed;
@@ -115,8 +114,7 @@ struct Other {
     is_known: bool,
     /// It has ended in order, and nothing of it was heard since: it runs nothing.
     has_left: bool,
-    /// It has the role init and keeps its vote, by its last answer. It turns nobody off, and has no tenure that would say a last word.
-    only_votes: bool,
+
     /// It has the vote of this node for this epoch, or had it until that ran out, and has not given it back.
     epoch: Option<u64>,
     /// For how long it asked.
@@ -262,7 +260,7 @@ impl Fence {
 
     /// Its tenure beats to this node, or says that it ends.
     pub(crate) fn note_end(&mut self, node: &str, has_left: bool) {
-        self.others.get_mut(node).into_iter().for_each(|other| (other.has_left, other.only_votes) = (has_left, false));
+        self.others.get_mut(node).into_iter().for_each(|other| other.has_left = has_left);
     }
 
     /// It has got the vote of this node.
@@ -297,14 +295,7 @@ impl Fence {
         settings: &Resource,
         others: impl Iterator<Item = Witness<'a>>,
     ) {
-        for Witness { node, answered, heard, .. } in others {
-            if let Some((other, heard)) =
-                self.others.get_mut(node).filter(|other| other.answered <= answered).zip(heard)
-            {
-                other.only_votes = heard.role == Role::Init && heard.bound_kept;
-            }
-            self.heard(answered, node, false);
-        }
+        others.for_each(|other| self.heard(other.answered, other.node, false));
         // The first one may have waited long for the tenure of the daemon before, which alone has heard the answers meanwhile.
         if self.told == Instant::default() {
             self.wake(now);
@@ -429,8 +420,10 @@ impl Fence {
     fn is_gone(&self, now: Instant, view: &View<'_>, node: &str) -> Option<u64> {
         let other = self.others.get(node).filter(|_| self.is_silent(now, view.settings, node))?;
         if is_pair(view.voters.len()) {
+            // Without a tenure it says no last word. A holder does not need one: it has the vote that is kept, and nobody there would turn it off.
+            let is_harmless = other.has_left || (view.is_holder && view.rivals.has_ended(node));
             // Who has just begun and never heard it knows nothing of it: two nodes that are cut off would switch each other off for ever.
-            let is_harmless = other.has_left || (view.is_holder && other.only_votes);
+
             return (other.is_known && !is_harmless).then(|| other.epoch.unwrap_or_default());
         }
         let by = view.missed(node);
@@ -460,9 +453,10 @@ impl Fence {
 
     fn delay(&self, view: &View<'_>, node: &str) -> Duration {
         let goes_first = view.rivals.goes_first(view.me, node);
+        // It has this host turned off for a resource of these two alone, by the times of that.
+        let done_after = view.rivals.fences_within(node).filter(|_| goes_first == Some(false));
+        let its_turn = done_after.unwrap_or_default().saturating_sub(with_drift(view.settings.lease));
         if !is_pair(view.voters.len()) {
-            // It may have this host turned off for a resource of these two alone.
-            let its_turn = head_start(view.settings) * u32::from(goes_first == Some(false));
             return its_turn
                 + view.settings.heartbeat_interval * STEP_BEATS * if view.is_holder { 0 } else { view.rank };
         }
@@ -474,7 +468,7 @@ impl Fence {
             (None, false, false) if view.me > node => 2,
             (None, ..) => 1,
         };
-        head_start(view.settings) * steps
+        its_turn.max(head_start(view.settings) * steps)
     }
 
     /// Of two nodes the other one was turned off for its silence alone. Those that have been heard since the script was called, each told once: it is not to go on.

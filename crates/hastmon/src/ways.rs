@@ -5,6 +5,7 @@
 
 mod call;
 mod joined;
+mod kept;
 #[cfg(test)]
 mod tests;
 
@@ -24,6 +25,7 @@ use tokio::task::{AbortHandle, JoinSet};
 use self::call::Calls;
 pub(crate) use self::call::{Call, CallError};
 pub(crate) use self::joined::Joined;
+pub(crate) use self::kept::{Closing, Kept};
 use crate::os::alarm::sleep_until;
 use crate::os::clock;
 use crate::outbox::{Outbox, Unsent, outbox};
@@ -120,19 +122,6 @@ impl Line {
             Self::One(session) => _ = tokio::time::timeout(LINGER, session.close()).await,
             Self::Several(bundle) => bundle.close().await,
         }
-    }
-}
-
-/// A link that a task of its own holds. It ends with this.
-#[derive(Debug)]
-pub(crate) struct Kept {
-    pub(crate) task: AbortHandle,
-    pub(crate) outbox: Outbox<List>,
-}
-
-impl Drop for Kept {
-    fn drop(&mut self) {
-        self.task.abort();
     }
 }
 

@@ -98,11 +98,12 @@ impl Connections {
     }
 
     /// At the end of a turn: what is meant for sessions goes to their links. A link ends with its last session.
-    pub(super) fn pack(&mut self, out: &mut Vec<Action>) {
+    pub(super) fn pack(&mut self, is_stopping: bool, out: &mut Vec<Action>) {
         out.retain_mut(|action| self.keeps(action));
         self.links.retain(|conn, link| {
             while link.answer.is_some() || !link.items.is_empty() {
                 let message = link.answer.take().unwrap_or_default().fill(&mut link.items).encode();
+                let message = if is_stopping { bundle::of_one_that_ends(message) } else { message };
                 out.push(Action::Tell { conn: *conn, message });
             }
             out.extend(link.sessions.is_empty().then_some(Action::Close(*conn)));

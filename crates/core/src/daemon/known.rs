@@ -63,7 +63,7 @@ impl Daemon {
     /// started, and is looking up names.
     pub(super) fn may_be_known(&self) -> bool {
         let is_open = |name: &String| self.common.names.get(name).is_none() && !self.unknown.contains(name);
-        self.stopping || self.names_to_resolve().iter().any(is_open)
+        self.common.stopping || self.names_to_resolve().iter().any(is_open)
     }
 
     /// The addresses that may call, for who wonders about another one.
@@ -201,7 +201,7 @@ impl Daemon {
     /// The same words whether there is such a resource or not: who has no business with it learns nothing.
     pub(super) fn not_known(&self, name: &str, caller: IpAddr) -> String {
         let (node, caller) = (&self.config.node, caller.to_canonical());
-        if self.stopping {
+        if self.common.stopping {
             return alloc::format!("hastmon on {node} is being stopped");
         }
         alloc::format!(

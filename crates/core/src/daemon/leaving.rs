@@ -26,12 +26,12 @@ impl Daemon {
         let is_over = |since: &mut Instant| {
             now >= *since + LAST_RENEWAL || self.resources.iter().all(|supervisor| supervisor.is_bridged(*since))
         };
-        self.makes_way_since.take_if(is_over).is_some() && !self.stopping
+        self.makes_way_since.take_if(is_over).is_some() && !self.common.stopping
     }
 
     pub(super) fn on_stop(&mut self, pass: &mut Pass<'_>) {
         pass.commanded(None, "stop hastmon", &"a signal");
-        self.stopping = true;
+        self.common.stopping = true;
         self.refuse_reloads(pass);
         let mut cx = Context { now: pass.now, common: &mut self.common, out: pass.out };
         // What has left the file and could not be stopped is not tried for ever now.
@@ -42,7 +42,7 @@ impl Daemon {
 
     /// While this daemon ends: its primaries are ended, a few at once, so that those whose turn has not come yet keep their leases.
     pub(super) fn leave_some(&mut self, pass: &mut Pass<'_>) {
-        if !self.stopping {
+        if !self.common.stopping {
             return;
         }
         let is_primary = |supervisor: &&Supervisor| supervisor.role() == Role::Primary;
@@ -64,23 +64,23 @@ impl Daemon {
     }
 
     pub(super) fn leaves_at(&self) -> Option<Instant> {
-        let waits = self.stopping && self.resources.iter().any(|supervisor| !supervisor.is_leaving());
+        let waits = self.common.stopping && self.resources.iter().any(|supervisor| !supervisor.is_leaving());
         waits.then_some(self.next_leaves).or(self.makes_way_since.map(|since| since + LAST_RENEWAL))
     }
 
     /// A resource that has left the configuration votes until nothing of it runs here.
     pub(super) fn forget_gone(&mut self, pass: &mut Pass<'_>) {
         let gone = self.resources.settle();
-        if !gone.is_empty() && !self.stopping {
+        if !gone.is_empty() && !self.common.stopping {
             self.mind_renames(pass, &gone);
         }
         for mut gone in gone {
             let mut cx = Context { now: pass.now, common: &mut self.common, out: pass.out };
             gone.close_peers(&mut cx);
-            if self.stopping && gone.is_left_to_itself() {
+            if cx.common.stopping && gone.is_left_to_itself() {
                 self.left_to_itself.push(gone.settings().name.clone());
             }
-            if !self.stopping {
+            if !cx.common.stopping {
                 gone.forget_pause(&mut cx);
             }
         }

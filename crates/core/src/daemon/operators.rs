@@ -58,7 +58,7 @@ impl Daemon {
         (role, force): (Role, bool),
         who: &str,
     ) -> Result<Role, ErrorCode> {
-        if self.stopping {
+        if self.common.stopping {
             return Err(ErrorCode::Invalid);
         }
         let supervisor = self.resources.get(at).ok_or(ErrorCode::NoEntry)?;
@@ -212,7 +212,7 @@ impl Daemon {
 
     pub(super) fn on_switchover(&mut self, pass: &mut Pass<'_>, conn: ConnId, name: &str, to: Option<String>) {
         let why_not = match self.find(name) {
-            _ if self.stopping => Some(STOPPING.to_string()),
+            _ if self.common.stopping => Some(STOPPING.to_string()),
             None if name == ALL_RESOURCES => Some(
                 "one resource at a time can be switched over; to free this host, stop hastmon: it hands over all that runs here".to_string(),
             ),

@@ -42,7 +42,7 @@ impl Daemon {
             let entries = Vec::from([Err(why.to_string())]);
             pass.reply(conn, PauseReply { entries }.encode());
         };
-        if self.stopping {
+        if self.common.stopping {
             return refuse(pass, STOPPING);
         }
         if self.peers == PeerProtocol::Legacy {
@@ -83,7 +83,7 @@ impl Daemon {
     /// Tells operators what has become of a pause.
     pub(super) fn answer_waiting(&mut self, pass: &mut Pass<'_>) {
         for waits in core::mem::take(&mut self.waiting) {
-            let is_last = pass.now >= waits.until || self.stopping;
+            let is_last = pass.now >= waits.until || self.common.stopping;
             let answer = |(name, stays): &(String, bool)| match self.find(name) {
                 None => Some(Err(alloc::format!("there is no resource {name} on this node"))),
                 Some((_, supervisor)) => {

@@ -35,8 +35,9 @@ impl Daemon {
 
     pub(super) fn on_reload_asked(&mut self, pass: &mut Pass<'_>, caller: Option<ConnId>) {
         let waiting = self.reloads.callers.len() + self.reloads.next.as_ref().map_or(0, Vec::len);
-        if self.stopping || waiting >= MAX_RELOAD_CALLERS {
-            let why = if self.stopping { STOPPING } else { "many wait already for the configuration to be read" };
+        if self.common.stopping || waiting >= MAX_RELOAD_CALLERS {
+            let why =
+                if self.common.stopping { STOPPING } else { "many wait already for the configuration to be read" };
             pass.out.push(Action::Event(None, Event::ReloadFailed { why: why.to_string() }));
             pass.reply_to_reload(caller, &ReloadReply::Refused(why.to_string()));
         } else if self.reloads.under_way {
@@ -63,7 +64,7 @@ impl Daemon {
 
     /// The file has been read.
     pub(super) fn on_config(&mut self, pass: &mut Pass<'_>, config: Config) {
-        if self.stopping {
+        if self.common.stopping {
             self.on_reload_failed(pass, STOPPING.to_string(), None);
         } else if config.resources.is_empty() && !self.resources.is_empty() {
             self.on_reload_failed(pass, NO_RESOURCE.to_string(), None);

@@ -97,7 +97,7 @@ impl Daemon {
                 pass.reply(conn, AboutReply { statedir: self.config.statedir.clone(), leaves, runs }.encode());
             }
             // Their guardians wait for the next daemon as they do when this one is killed.
-            Request::Leave if caller.is_local() && self.peers == PeerProtocol::Lease && !self.stopping => {
+            Request::Leave if caller.is_local() && self.peers == PeerProtocol::Lease && !self.common.stopping => {
                 pass.commanded(None, "leave", &caller);
                 self.makes_way_since.get_or_insert(pass.now);
                 self.each(pass, |supervisor, cx| supervisor.bridge(cx));

@@ -6,18 +6,29 @@
 use alloc::collections::BTreeMap;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
+use core::time::Duration;
 
 use crate::config::Resource;
+use crate::lease::with_drift;
+use crate::pair::head_start;
 use crate::time::Instant;
 
 #[derive(Debug, Default)]
 pub(crate) struct Rivals {
-    /// For each resource of two nodes the other one, and whether that holds it or this one does.
-    holders: BTreeMap<String, (String, bool)>,
-    /// When anything has come from each node, last.
-    heard: BTreeMap<String, Instant>,
+    /// The resources of two nodes that one of them holds.
+    held: BTreeMap<String, Held>,
+    /// When anything has come from each node, last, and whether its daemon was being stopped by its last answer.
+    heard: BTreeMap<String, (Instant, bool)>,
     /// The last call of each shared script for each node. A switch takes few callers at a time, and a dead host may have held a thousand resources.
     calls: Vec<Call>,
+}
+
+#[derive(Debug)]
+struct Held {
+    other: String,
+    is_there: bool,
+    /// So long after a cut a holder that goes first has had the other one turned off.
+    fences_within: Duration,
 }
 
 /// A call that counts for all resources that share its script.
@@ -43,30 +54,53 @@ fn shared_script(settings: &Resource) -> Option<&str> {
 
 impl Rivals {
     /// The other node of a resource of two, and who holds it from now on; `None`: nobody.
-    pub(crate) fn note(&mut self, resource: &str, held: Option<(&str, &str)>) {
-        let known = self.holders.get(resource).map(|(other, holds)| (other.as_str(), *holds));
-        match held.map(|(other, holder)| (other, other == holder)) {
-            new if new == known => {}
-            Some((other, holds)) => _ = self.holders.insert(resource.to_string(), (other.to_string(), holds)),
-            None => _ = self.holders.remove(resource),
+    pub(crate) fn note(&mut self, settings: &Resource, held: Option<(&str, &str)>) {
+        let Some((other, holder)) = held else {
+            self.held.remove(&settings.name);
+            return;
+        };
+        let (is_there, fences_within) = (other == holder, with_drift(settings.lease) + head_start(settings));
+        match self.held.get_mut(&settings.name).filter(|known| known.other == other) {
+            Some(known) => (known.is_there, known.fences_within) = (is_there, fences_within),
+            None => {
+                _ = self.held.insert(settings.name.clone(), Held { other: other.to_string(), is_there, fences_within })
+            }
         }
+    }
+
+    fn held(&self, other: &str, is_there: bool) -> impl Iterator<Item = &Held> {
+        self.held.values().filter(move |held| held.other == other && held.is_there == is_there)
+    }
+
+    /// How long after a cut `other` has had this host turned off for what it holds, if it goes first.
+    pub(crate) fn fences_within(&self, other: &str) -> Option<Duration> {
+        self.held(other, true).map(|held| held.fences_within).min()
     }
 
     /// Whether this node goes before `other`: it holds more of the resources of these two, or as many and has the first name. `None`: neither holds any.
     pub(crate) fn goes_first(&self, me: &str, other: &str) -> Option<bool> {
-        let count = |there| self.holders.values().filter(|(node, holds)| node == other && *holds == there).count();
-        let (ours, theirs) = (count(false), count(true));
+        let (ours, theirs) = (self.held(other, false).count(), self.held(other, true).count());
         (ours + theirs > 0).then(|| ours > theirs || (ours == theirs && me < other))
     }
 
     /// Something has come over a link, for whichever resource. Names that nobody listens for take no room.
     pub(crate) fn note_heard(&mut self, now: Instant, node: &str) {
-        self.heard.get_mut(node).into_iter().for_each(|heard| *heard = now);
+        self.heard.get_mut(node).into_iter().for_each(|heard| heard.0 = now);
     }
 
-    /// When that was, since this was asked first.
+    /// The same of an answer.
+    pub(crate) fn note_answer(&mut self, now: Instant, node: &str, ends: bool) {
+        self.heard.get_mut(node).into_iter().for_each(|heard| *heard = (now, ends));
+    }
+
+    /// Whether the daemon of a node that is silent was stopped in order.
+    pub(crate) fn has_ended(&self, node: &str) -> bool {
+        self.heard.get(node).is_some_and(|(_, ends)| *ends)
+    }
+
+    /// When a node was heard last, since this was asked first.
     pub(crate) fn listen_for(&mut self, node: &str) -> Instant {
-        self.heard.get(node).copied().unwrap_or_else(|| *self.heard.entry(node.to_string()).or_default())
+        self.heard.get(node).copied().unwrap_or_else(|| *self.heard.entry(node.to_string()).or_default()).0
     }
 
     /// The fence script of a resource is called for a node.
@@ -94,15 +128,16 @@ impl Rivals {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::fence::tests::named;
 
     #[test]
     fn of_two_holders_both_agree_who_goes_first_whatever_they_share_with_a_third() {
         let (mut on_a, mut on_b) = (Rivals::default(), Rivals::default());
-        on_a.note("dns", Some(("c", "a")));
+        on_a.note(&named("dns"), Some(("c", "a")));
         let mut first = |holders: &[(&str, Option<&str>)]| {
             for (resource, holder) in holders {
-                on_a.note(resource, Some("b").zip(*holder));
-                on_b.note(resource, Some("a").zip(*holder));
+                on_a.note(&named(resource), Some("b").zip(*holder));
+                on_b.note(&named(resource), Some("a").zip(*holder));
             }
             (on_a.goes_first("a", "b"), on_b.goes_first("b", "a"))
         };

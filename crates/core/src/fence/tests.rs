@@ -5,6 +5,10 @@ use alloc::vec;
 
 const START: Instant = Instant::from_nanos(1_000_000_000_000);
 
+pub(super) fn named(name: &str) -> Resource {
+    Resource { name: name.to_string(), ..Node::new(&["b"]).settings }
+}
+
 /// Node `a` among others: heartbeat 1 s, lease 3 s.
 struct Node {
     settings: Resource,
@@ -228,8 +232,8 @@ fn of_two_nodes_that_each_hold_something_the_one_with_more_goes_first() {
     for (theirs, at) in [(&["db"][..], 3_030), (&["db", "mail"], 10_030)] {
         let mut node = Node::new(&["b"]);
         node.is_holder = true;
-        node.rivals.note("web", Some(("b", "a")));
-        theirs.iter().for_each(|resource| node.rivals.note(resource, Some(("b", "b"))));
+        node.rivals.note(&named("web"), Some(("b", "a")));
+        theirs.iter().for_each(|resource| node.rivals.note(&named(resource), Some(("b", "b"))));
         node.fence.heard(node.now, "b", true);
         assert_eq!(node.wait(s(60)), [(ms(at), "b".to_string())], "{theirs:?}");
     }
@@ -241,8 +245,8 @@ fn two_nodes_that_miss_each_other_never_call_at_the_same_time() {
     let calls = |theirs: &[&str], takes: u64| {
         let mut node = Node::new(&["b"]);
         node.is_holder = true;
-        node.rivals.note("web", Some(("b", "a")));
-        theirs.iter().for_each(|resource| node.rivals.note(resource, Some(("b", "b"))));
+        node.rivals.note(&named("web"), Some(("b", "a")));
+        theirs.iter().for_each(|resource| node.rivals.note(&named(resource), Some(("b", "b"))));
         node.fence.heard(node.now, "b", true);
         let (mut calls, mut ends) = (Vec::new(), 0);
         for second in 0..600 {
@@ -370,7 +374,7 @@ fn a_call_for_another_resource_does_not_count_for_a_lease_that_may_have_been_won
 #[test]
 fn a_holder_of_three_nodes_has_its_head_start_where_it_holds_a_resource_of_two() {
     let mut node = Node::of(&["b", "c"]);
-    node.rivals.note("db", Some(("b", "b")));
+    node.rivals.note(&Resource { lease: s(10), ..named("db") }, Some(("b", "b")));
     node.told(1, 0);
-    assert_eq!(node.wait(s(60)), [(ms(10_030), "b".to_string())]);
+    assert_eq!(node.wait(s(60)), [(ms(17_100), "b".to_string())]);
 }

@@ -26,6 +26,8 @@ pub(crate) struct Common {
     pub(crate) next_id: u64,
     /// How many the configuration has.
     pub(crate) resources: usize,
+    /// The daemon has been told to stop.
+    pub(crate) stopping: bool,
     pub(crate) has_hardware_watchdog: bool,
     pub(crate) pace: Pace,
     /// When another node was heard to have begun with one of those that wait for their turn there: it gets on with them.

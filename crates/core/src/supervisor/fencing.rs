@@ -101,7 +101,8 @@ impl Supervisor {
         if let Some(lease) = members.filter(|_| is_fenced_pair(&self.settings)) {
             self.peers.fence.note_refusal(cx.now, |node| lease.is_refused_by(&self.settings, node));
         }
-        let wants = self.may_fence(cx.now);
+        // Many resources end in turn. One that waits for its turn must not turn off the host that stays.
+        let wants = !cx.common.stopping && self.may_fence(cx.now);
         let rank = if wants { self.rank(cx.now) } else { 0 };
         let is_holder = self.role == Role::Primary && self.lease_until.is_some();
         let testimony =
@@ -112,7 +113,7 @@ impl Supervisor {
         // Both hosts must count the same resources, or each would let the other go first.
         let partner =
             settings.nodes.iter().map(String::as_str).find(|node| is_fenced_pair(settings) && *node != self.peers.me());
-        cx.common.rivals.note(&settings.name, partner.zip(holder).filter(|_| !self.leaving));
+        cx.common.rivals.note(settings, partner.zip(holder).filter(|_| !self.leaving));
         let Some((me, voters, fence)) = self.peers.fence_of_voters() else { return };
         for node in voters.iter().filter(|node| is_pair(voters.len()) && *node != me) {
             fence.note_life(cx.common.rivals.listen_for(node), node);

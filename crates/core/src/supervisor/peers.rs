@@ -374,19 +374,7 @@ impl Peers {
                 }
                 News::Nothing
             }
-            // Its own last word.
-            Said::Fenced { node: off, epoch } if off == node => {
-                // It may have heard that more are in force here, and go by those when it is back.
-                if self.voter.as_ref().is_some_and(|voter| voter.voters().len() > 2) {
-                    return News::Nothing;
-                }
-                // It runs nothing, and may not know of a lease from before its start. It is not fenced from now on, so nothing else would free the vote.
-                if is_kept {
-                    self.on_release(cx, settings, &Release::of_all(&node, epoch));
-                }
-                self.fence.note_end(&node, true);
-                News::Left { node, epoch }
-            }
+            Said::Fenced { node: off, epoch } if off == node => self.on_last_word(cx, settings, node, epoch),
             Said::Fenced { node, epoch } => {
                 self.on_fenced(cx, settings, &node, epoch);
                 News::Nothing
@@ -398,6 +386,20 @@ impl Peers {
             }
             Said::Outranks => News::Outranked { node, priority: peer.priority },
         }
+    }
+
+    /// The daemon of one of two nodes ends.
+    fn on_last_word(&mut self, cx: &mut Context<'_>, settings: &Resource, node: String, epoch: u64) -> News {
+        // It may have heard that more are in force here, and go by those when it is back.
+        if self.voter.as_ref().is_some_and(|voter| voter.voters().len() > 2) {
+            return News::Nothing;
+        }
+        // It runs nothing, and may not know of a lease from before its start. It is not fenced from now on, so nothing else would free the vote.
+        if vote::is_kept_for(cx.now, settings, self.voter.as_ref(), &node) {
+            self.on_release(cx, settings, &Release::of_all(&node, epoch));
+        }
+        self.fence.note_end(&node, true);
+        News::Left { node, epoch }
     }
 
     /// A node gives back a lease, or the votes that it has got so far.

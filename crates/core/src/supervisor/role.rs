@@ -152,7 +152,7 @@ impl Supervisor {
     pub(crate) fn leave(&mut self, cx: &mut Context<'_>, reason: &str, comes_back: bool) {
         (self.leaving, self.comes_back) = (true, comes_back);
         self.peers.set_leaving(true);
-        cx.common.rivals.note(&self.settings.name, None);
+        cx.common.rivals.note(&self.settings, None);
         self.turn = Turn::default();
         let goes_on = comes_back && self.is_paused();
         if goes_on && self.runs_for_ever() {

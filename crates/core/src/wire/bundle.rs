@@ -19,6 +19,7 @@ const FULL_BYTES: usize = 32 << 10;
 
 const ITEM_HEAD_BYTES: usize = 1 + 8 + 4;
 const FIRST_SESSION: &str = "first_session";
+const ENDS: &str = "ends";
 
 /// Adds to a hello, or to its welcome, that bundles follow, in which this conversation has that number.
 pub fn with_first_session(message: List, number: u64) -> List {
@@ -28,6 +29,16 @@ pub fn with_first_session(message: List, number: u64) -> List {
 /// Reads that.
 pub fn first_session(message: &List) -> Option<u64> {
     message.u64(FIRST_SESSION)
+}
+
+/// Adds to an answer that its daemon is being stopped.
+pub(crate) fn of_one_that_ends(message: List) -> List {
+    message.with_u8(ENDS, 1)
+}
+
+/// Reads that.
+pub(crate) fn is_of_one_that_ends(message: &List) -> bool {
+    message.flag(ENDS)
 }
 
 /// One message of a link. Each of the caller is answered.

@@ -33,7 +33,7 @@ use crate::net::{NetError, suit};
 use crate::os::clock;
 use crate::outbox::{Refused, outbox};
 use crate::session::{Session, refuse};
-use crate::ways::{CallError, Joined, Kept, Line};
+use crate::ways::{CallError, Closing, Joined, Kept, Line};
 
 /// Answers that may wait for a node to read them: it asks once in a heartbeat, and one that is so far behind is lost anyway.
 const MAX_UNSENT: usize = 16;
@@ -58,6 +58,7 @@ pub(super) struct Callers {
     open: HashMap<ConnId, Open>,
     /// Nodes that speak protocol 1.
     kept: HashMap<ConnId, Kept>,
+    pub(super) closing: Closing,
     /// Those of them that call by several ways.
     joined: Joined,
     doors: Doors,
@@ -74,6 +75,7 @@ impl Callers {
             next: 0,
             open: HashMap::new(),
             kept: HashMap::new(),
+            closing: Closing::default(),
             joined: Joined::new(TALK_TIME),
             doors: Doors::open(sockets, news.clone()),
             places: Places::new(descriptors),
@@ -223,6 +225,7 @@ impl Callers {
 
     pub(super) fn close(&mut self, conn: ConnId) {
         self.open.remove(&conn);
+        self.kept.remove(&conn).into_iter().for_each(|kept| self.closing.add(kept));
         self.forget(conn);
     }
 
@@ -258,7 +261,7 @@ impl Callers {
             };
             let _ = news.send(News::Input(Input::Gone { conn, why })).await;
         });
-        self.kept.insert(conn, Kept { task: task.abort_handle(), outbox });
+        self.kept.insert(conn, Kept::new(task, outbox));
     }
 
     /// Says something over a connection of protocol 1; says whether that is lost, because the node does not read what it is told.

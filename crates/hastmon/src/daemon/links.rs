@@ -4,25 +4,21 @@ use std::cell::Cell;
 use std::collections::HashMap;
 use std::net::IpAddr;
 use std::rc::Rc;
-use std::time::Duration;
 
 use hastmon_core::config::{Address, Host};
 use hastmon_core::daemon::{Input, LinkCall, LinkId, Loss};
 use hastmon_core::wire::nv::List;
 use tokio::sync::mpsc;
-use tokio::task::{JoinHandle, JoinSet};
 
 use super::News;
 use crate::net::{Dialer, literal};
-use crate::outbox::{Outbox, Refused, outbox};
+use crate::outbox::{Refused, outbox};
 use crate::resolver::Resolver;
 use crate::session::SessionError;
-use crate::ways::{Call, CallError, Heard};
+use crate::ways::{Call, CallError, Closing, Heard, Kept};
 
 /// Messages that may wait for a node to read them: the few that the core leaves unanswered, and the last words of all resources.
 const MAX_UNSENT: usize = 1024;
-/// How long what was said last may take to leave.
-const CLOSE_TIME: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
 pub(super) struct Links {
@@ -31,21 +27,19 @@ pub(super) struct Links {
     /// New connections leave from this address.
     pub(super) source: Option<IpAddr>,
     open: HashMap<LinkId, Open>,
-    /// Those that end as soon as what was said over them has left.
-    closing: JoinSet<()>,
+    closing: Closing,
 }
 
 #[derive(Debug)]
 struct Open {
-    task: JoinHandle<()>,
-    outbox: Outbox<List>,
+    kept: Kept,
     /// The other side has welcomed us: something may have been said.
     is_up: Rc<Cell<bool>>,
 }
 
 impl Links {
     pub(super) fn new(news: mpsc::Sender<News>, resolver: Resolver) -> Self {
-        Self { news, resolver, source: None, open: HashMap::new(), closing: JoinSet::new() }
+        Self { news, resolver, source: None, open: HashMap::new(), closing: Closing::default() }
     }
 
     /// Makes connections for a node that the others expect at these addresses.
@@ -81,12 +75,12 @@ impl Links {
                 tell(Input::LinkLost(id, Loss::Failed(error.to_string()))).await;
             }
         });
-        self.open.insert(id, Open { task, outbox, is_up });
+        self.open.insert(id, Open { kept: Kept::new(task, outbox), is_up });
     }
 
     /// Says something. The link is lost when the other node does not read what it is told.
     pub(super) fn say(&mut self, id: LinkId, message: List) -> Option<Input> {
-        (self.open.get(&id)?.outbox.put(message) == Err(Refused::Full)).then(|| {
+        (self.open.get(&id)?.kept.outbox.put(message) == Err(Refused::Full)).then(|| {
             self.forget(id);
             Input::LinkLost(id, Loss::Failed(SessionError::Behind.to_string()))
         })
@@ -94,28 +88,20 @@ impl Links {
 
     /// A link is lost.
     pub(super) fn forget(&mut self, id: LinkId) {
-        self.open.remove(&id).inspect(|open| open.task.abort());
+        self.open.remove(&id);
     }
 
     /// Closes a link. What was said over it leaves first.
     pub(super) fn close(&mut self, id: LinkId) {
-        let Some(Open { mut task, is_up, .. }) = self.open.remove(&id) else { return };
-        // Nothing has been said: a host that is cut off must not hold up the end.
-        if !is_up.get() {
-            return task.abort();
-        }
-        while self.closing.try_join_next().is_some() {}
-        self.closing.spawn_local(async move {
-            let _ = tokio::time::timeout(CLOSE_TIME, &mut task).await;
-            task.abort();
-        });
+        // Over one that is not up nothing has been said: a host that is cut off must not hold up the end.
+        self.open.remove(&id).into_iter().filter(|open| open.is_up.get()).for_each(|open| self.closing.add(open.kept));
     }
 
     /// Closes all, and waits for that.
     pub(super) async fn end(mut self) {
         let open: Vec<LinkId> = self.open.keys().copied().collect();
         open.into_iter().for_each(|id| self.close(id));
-        while self.closing.join_next().await.is_some() {}
+        self.closing.end().await;
     }
 }
 

@@ -225,7 +225,8 @@ impl Shell {
         self.events.tell(&daemon, None, Event::DaemonStopped);
         let now = clock::now();
         let until = self.workers.first_at_stake().map_or(FOR_EVER, |end| now + end.since(now) / LEAVING_PARTS);
-        let _ = tokio::time::timeout(until.since(now), self.links.end()).await;
+        let last_words = async { tokio::join!(self.links.end(), self.callers.closing.end()) };
+        let _ = tokio::time::timeout(until.since(now), last_words).await;
         self.events.end(!ended, until).await;
         daemon.left_to_itself().to_vec()
     }

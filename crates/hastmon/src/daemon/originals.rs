@@ -154,8 +154,8 @@ impl Sessions {
     fn keep(&mut self, link: SessionId, work: impl AsyncFnOnce(Unsent<List>, &Teller) -> OriginalInput + 'static) {
         let ((outbox, unsent), news) = (outbox(MAX_UNSENT), self.news.clone());
         let task = tokio::task::spawn_local(async move { news.tell(work(unsent, &news).await).await });
-        self.open.retain(|_, open| !open.task.is_finished());
-        self.open.insert(link, Kept { task: task.abort_handle(), outbox });
+        self.open.retain(|_, open| !open.is_over());
+        self.open.insert(link, Kept::new(task, outbox));
     }
 
     fn say(&mut self, link: SessionId, message: List, lost: impl FnOnce() -> OriginalInput) {

@@ -100,6 +100,18 @@ fn a_worker_is_found_under_a_path_that_no_socket_address_holds() {
 }
 
 #[test]
+fn a_worker_without_a_daemon_that_gets_sigterm_stops_its_resource() {
+    let lab = plan().loopback();
+    lab.run_standard();
+    let waits = worker(&lab);
+    lab.ctl("a", &["leave"]);
+    wait_for("it waits", || door(lab.pidfile("a").parent().unwrap()).is_some());
+    process::signal(waits, Signal::TERM);
+    lab.wait_status("b", "primary", "run");
+    assert_eq!(lab.running("a"), 0);
+}
+
+#[test]
 fn a_worker_holds_no_tcp_socket() {
     let lab = plan().loopback();
     lab.run_standard();
@@ -194,6 +206,19 @@ fn of_two_hosts_a_daemon_that_hangs_is_replaced_before_its_host_is_turned_off() 
         stays(BEYOND_LEASE, "it runs on", || lab.running(primary) == 1);
         assert_eq!(lab.count("b", "fence res a"), 0, "as {role}");
     }
+}
+
+#[test]
+fn of_two_hosts_one_that_is_stopped_without_a_worker_is_not_turned_off() {
+    let lab = Plan::new(&["a", "b"]).lease().loopback();
+    lab.fence_by("exit 1", "");
+    ["a", "b"].iter().for_each(|node| lab.start(node));
+    lab.role("a", "primary");
+    lab.wait_status("a", "primary", "run");
+    pause(BEYOND_LEASE);
+    lab.stop("b");
+    stays(BEYOND_LEASE * 2, "it runs on", || lab.running("a") == 1);
+    assert_eq!(lab.count("a", "fence res b"), 0);
 }
 
 #[test]

@@ -40,7 +40,7 @@ fn one_of_two_hosts_that_has_the_role_init_is_not_turned_off_when_it_is_stopped(
     for seed in 0..SEEDS {
         let mut world = running_on(&THREE[..2], FENCE, seed);
         world.apply(Fault::Operator(B, Role::Init));
-        world.run_for(BEAT * 2);
+        world.run_for(if seed % 2 == 0 { BEAT * 2 } else { BEAT / 10 });
         world.apply(Fault::StopDaemon(B));
         world.run_for(BEAT * 100);
         assert_eq!((fenced(&world), world.has_run_for(BEAT * 100)), (vec![], true), "seed {seed}");

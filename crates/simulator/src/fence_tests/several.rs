@@ -38,3 +38,17 @@ fn one_of_two_hosts_is_not_turned_off_within_a_lease_of_its_last_word_for_anothe
         assert_eq!(fenced(&world), [(A, B)], "seed {seed}");
     }
 }
+
+#[test]
+fn a_host_that_is_being_stopped_turns_nobody_off_for_resources_that_wait_for_their_turn() {
+    let mut world =
+        Cluster { resources: 70, fence: Some(FENCE), stop_timeout: BEAT * 3, ..Cluster::new(&THREE[..2]).with_lease() }
+            .build(0, Detail::Off);
+    world.until(BEAT * 60, "all run", |world| world.has_run_for(BEAT * 4));
+    world.apply(Fault::SetMood(A, Box::new(Mood { stop_takes: (BEAT * 2, BEAT * 2), ..Mood::good() })));
+    cut(&mut world, A, B);
+    world.run_for(BEAT * 2);
+    world.apply(Fault::StopDaemon(A));
+    world.run_for(BEAT * 4);
+    assert_eq!(fenced(&world), []);
+}

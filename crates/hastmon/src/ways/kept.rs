@@ -1,0 +1,53 @@
+//! A link that a task of its own holds, at either end, and its end: at once when it is dropped, or after its last words.
+
+use std::time::Duration;
+
+use hastmon_core::wire::nv::List;
+use tokio::task::{JoinHandle, JoinSet};
+
+use crate::outbox::Outbox;
+
+/// How long what was said last may take to leave.
+const CLOSE_TIME: Duration = Duration::from_secs(1);
+
+#[derive(Debug)]
+pub(crate) struct Kept {
+    task: Task,
+    pub(crate) outbox: Outbox<List>,
+}
+
+#[derive(Debug)]
+struct Task(JoinHandle<()>);
+
+impl Drop for Task {
+    fn drop(&mut self) {
+        self.0.abort();
+    }
+}
+
+impl Kept {
+    /// `task` ends when it has said all of an outbox that is gone.
+    pub(crate) const fn new(task: JoinHandle<()>, outbox: Outbox<List>) -> Self {
+        Self { task: Task(task), outbox }
+    }
+
+    pub(crate) fn is_over(&self) -> bool {
+        self.task.0.is_finished()
+    }
+}
+
+/// Links that end as soon as what was said over them has left.
+#[derive(Debug, Default)]
+pub(crate) struct Closing(JoinSet<()>);
+
+impl Closing {
+    pub(crate) fn add(&mut self, Kept { mut task, .. }: Kept) {
+        while self.0.try_join_next().is_some() {}
+        self.0.spawn_local(async move { _ = tokio::time::timeout(CLOSE_TIME, &mut task.0).await });
+    }
+
+    /// Waits for all of them.
+    pub(crate) async fn end(&mut self) {
+        while self.0.join_next().await.is_some() {}
+    }
+}
