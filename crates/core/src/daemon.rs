@@ -348,7 +348,7 @@ impl Daemon {
     /// Another node has answered over a link.
     fn on_answer(&mut self, pass: &mut Pass<'_>, link: LinkId, message: &List) {
         if let Some(node) = self.common.links.node(link) {
-            self.common.rivals.note_answer(pass.now, node, bundle::is_of_one_that_ends(message));
+            self.common.rivals.note_heard(pass.now, node, Some(bundle::is_of_one_that_ends(message)));
         }
         for (id, began, echo) in self.common.links.on_said(pass.now, link, message, pass.out) {
             self.calmly(pass, id, |supervisor, cx| {

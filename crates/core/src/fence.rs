@@ -15,6 +15,7 @@ use crate::lease::{Voters, with_drift};
 use crate::pair::{STEP_BEATS, head_start, is_fenced_pair, is_pair};
 use crate::time::{Duration, Instant};
 use crate::timing::terms;
+use crate::types::{Role, State};
 use crate::wire::peer::Heard;
 
 pub(crate) mod missed;
@@ -114,7 +115,8 @@ struct Other {
     is_known: bool,
     /// It has ended in order, and nothing of it was heard since: it runs nothing.
     has_left: bool,
-
+    /// By its last answer it keeps its vote, and has nothing to stop.
+    only_votes: bool,
     /// It has the vote of this node for this epoch, or had it until that ran out, and has not given it back.
     epoch: Option<u64>,
     /// For how long it asked.
@@ -295,7 +297,12 @@ impl Fence {
         settings: &Resource,
         others: impl Iterator<Item = Witness<'a>>,
     ) {
-        others.for_each(|other| self.heard(other.answered, other.node, false));
+        for Witness { node, answered, heard, .. } in others {
+            if let Some((other, heard)) = self.others.get_mut(node).zip(heard) {
+                other.only_votes = heard.bound_kept && (heard.role == Role::Init || heard.state == State::Stopped);
+            }
+            self.heard(answered, node, false);
+        }
         // The first one may have waited long for the tenure of the daemon before, which alone has heard the answers meanwhile.
         if self.told == Instant::default() {
             self.wake(now);
@@ -421,7 +428,7 @@ impl Fence {
         let other = self.others.get(node).filter(|_| self.is_silent(now, view.settings, node))?;
         if is_pair(view.voters.len()) {
             // Without a tenure it says no last word. A holder does not need one: it has the vote that is kept, and nobody there would turn it off.
-            let is_harmless = other.has_left || (view.is_holder && view.rivals.has_ended(node));
+            let is_harmless = other.has_left || (view.is_holder && other.only_votes && view.rivals.has_ended(node));
             // Who has just begun and never heard it knows nothing of it: two nodes that are cut off would switch each other off for ever.
 
             return (other.is_known && !is_harmless).then(|| other.epoch.unwrap_or_default());

@@ -245,6 +245,8 @@ impl Nodes {
             for id in self.hooks.clone() {
                 self.end_hook(id, Exit::Code(1));
             }
+            // A fence script ends by its limit, which the process minds.
+            self.tell(WorkerInput::FenceExited(Exit::Code(1), Vec::new()));
             if self.farewell.is_some() {
                 return;
             }

@@ -248,6 +248,7 @@ impl Links {
             return;
         };
         // The next one asks for itself.
+        link.goes_by_age = link.sessions.get(&first).is_some_and(|session| session.is_urgent);
         link.sessions.remove(&first).into_iter().for_each(|session| self.end(&session, event.clone()));
         self.touched.insert(id);
         self.all.insert(id, Link { state: State::Wanted, has_unwelcome: true, ..link });

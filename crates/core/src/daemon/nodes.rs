@@ -113,7 +113,8 @@ impl Daemon {
                 return self.on_gone(pass, conn, None);
             }
         };
-        self.common.rivals.note_heard(pass.now, &link.node);
+        // A new link may be that of the next daemon.
+        self.common.rivals.note_heard(pass.now, &link.node, (round == 1).then_some(false));
         let mut answer = Bundle { round, ..Bundle::default() };
         for number in again {
             let echo = self.echo(pass, conn, number).unwrap_or(Echo::Other);

@@ -83,14 +83,10 @@ impl Rivals {
         (ours + theirs > 0).then(|| ours > theirs || (ours == theirs && me < other))
     }
 
-    /// Something has come over a link, for whichever resource. Names that nobody listens for take no room.
-    pub(crate) fn note_heard(&mut self, now: Instant, node: &str) {
-        self.heard.get_mut(node).into_iter().for_each(|heard| heard.0 = now);
-    }
-
-    /// The same of an answer.
-    pub(crate) fn note_answer(&mut self, now: Instant, node: &str, ends: bool) {
-        self.heard.get_mut(node).into_iter().for_each(|heard| *heard = (now, ends));
+    /// Something has come over a link, for whichever resource. `ends`: whether its daemon is being stopped, if it tells. Names that nobody listens for
+    /// take no room.
+    pub(crate) fn note_heard(&mut self, now: Instant, node: &str, ends: Option<bool>) {
+        self.heard.get_mut(node).into_iter().for_each(|heard| *heard = (now, ends.unwrap_or(heard.1)));
     }
 
     /// Whether the daemon of a node that is silent was stopped in order.

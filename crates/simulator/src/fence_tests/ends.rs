@@ -1,6 +1,7 @@
 //! Votes are kept for a host that can be fenced. However its part in the resource ends, they are free then, and no sooner.
 
 use super::*;
+use crate::kernel::ids::ResourceId;
 
 #[test]
 fn a_primary_that_is_stopped_while_its_script_is_exchanged_gives_its_votes_back() {
@@ -45,6 +46,17 @@ fn one_of_two_hosts_that_has_the_role_init_is_not_turned_off_when_it_is_stopped(
         world.run_for(BEAT * 100);
         assert_eq!((fenced(&world), world.has_run_for(BEAT * 100)), (vec![], true), "seed {seed}");
     }
+}
+
+#[test]
+fn one_of_two_hosts_that_is_stopped_with_a_copy_that_it_cannot_end_is_turned_off() {
+    let mut world = running_on(&THREE[..2], FENCE, 0);
+    world.apply(Fault::SetMood(B, Box::new(Mood { stop: Behaviour::Fails(1), ..Mood::good() })));
+    world.kernel.set_runs((B, ResourceId::FIRST), true, "by hand");
+    world.run_for(BEAT * 5);
+    world.apply(Fault::StopDaemon(B));
+    world.run_for(BEAT * 60);
+    assert_eq!(world.kernel.exclusion.running(), [A]);
 }
 
 #[test]

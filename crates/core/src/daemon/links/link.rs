@@ -70,6 +70,8 @@ pub(super) struct Link {
     pub(super) seconds: usize,
     /// Sessions wait for it that the other node turns away, each in a handshake of its own.
     pub(super) has_unwelcome: bool,
+    /// The last of those was urgent, so the oldest is next: urgent ones that come again and again would leave it no turn.
+    pub(super) goes_by_age: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -109,6 +111,7 @@ impl Link {
             second: None,
             seconds: 0,
             has_unwelcome: false,
+            goes_by_age: false,
         }
     }
 
@@ -170,7 +173,8 @@ impl Link {
     /// Opens it, or says what waits. The last words of a link without sessions wait for no answer.
     pub(super) fn send(&mut self, now: Instant, id: LinkId, out: &mut Vec<Action>) {
         if self.state == State::Wanted
-            && let Some((number, session)) = self.sessions.iter().min_by_key(|(_, session)| !session.is_urgent)
+            && let Some((number, session)) =
+                self.sessions.iter().min_by_key(|(_, session)| self.goes_by_age || !session.is_urgent)
         {
             out.push(self.open(id, *number, session, self.call.timeout));
             self.state = State::Opening(*number);

@@ -17,6 +17,7 @@ use crate::types::Role;
 use crate::wire::bundle::{Bundle, Item, MAX_AGAIN, MAX_ITEMS};
 use crate::wire::nv::List;
 use crate::wire::peer::{Hello, Said};
+use crate::wire::request::Request;
 
 const THREE: [&str; 3] = ["q", "r", "t"];
 
@@ -315,4 +316,19 @@ fn a_primary_that_the_other_nodes_refuse_holds_up_no_takeover_of_another_resourc
     net.wait(s(1));
     net.cut_off(A);
     net.until(s(15), |net| net.runs(B, "r"));
+}
+
+#[test]
+fn holders_that_one_node_refuses_leave_a_turn_to_a_resource_without_a_lease() {
+    let names: Vec<_> = (0..12).map(|number| format!("x{number}")).collect();
+    let mut net = Net::calm(&names.iter().map(|name| name.as_str()).chain(["r"]).collect::<Vec<_>>());
+    net.control(A, &Request::SetRole { role: Role::Secondary, resources: vec!["r".into()], force: false });
+    net.until(s(10), |net| net.runs(B, "r"));
+    net.reload(C, &file(&["r"]));
+    net.delay = ms(200);
+    net.wait(s(5));
+    net.reset(A);
+    net.wait(s(15));
+    assert!(net.runs(A, "x0"));
+    assert_eq!(net.detail(A, "r").in_reach, Some(3));
 }
