@@ -320,14 +320,15 @@ fn a_primary_that_the_other_nodes_refuse_holds_up_no_takeover_of_another_resourc
 
 #[test]
 fn holders_that_one_node_refuses_leave_a_turn_to_a_resource_without_a_lease() {
-    let names: Vec<_> = (0..12).map(|number| format!("x{number}")).collect();
+    let names: Vec<_> = (0..28).map(|number| format!("x{number}")).collect();
     let mut net = Net::calm(&names.iter().map(|name| name.as_str()).chain(["r"]).collect::<Vec<_>>());
-    net.control(A, &Request::SetRole { role: Role::Secondary, resources: vec!["r".into()], force: false });
+    let role = |role| Request::SetRole { role, resources: vec!["r".into()], force: false };
+    net.control(A, &role(Role::Init));
     net.until(s(10), |net| net.runs(B, "r"));
     net.reload(C, &file(&["r"]));
-    net.delay = ms(200);
+    net.delay = ms(400);
     net.wait(s(5));
-    net.reset(A);
+    net.control(A, &role(Role::Secondary));
     net.wait(s(15));
     assert!(net.runs(A, "x0"));
     assert_eq!(net.detail(A, "r").in_reach, Some(3));
