@@ -145,6 +145,8 @@ struct Job {
     stage: Stage,
     /// Calls that have failed.
     failed: u32,
+    /// The resource for which a call has failed that would have counted for this one.
+    failed_for: Option<String>,
     /// When it was called last, unless the node has been heard since.
     called: Option<Instant>,
     /// What the administrator knows of it.
@@ -197,6 +199,12 @@ impl View<'_> {
             CallStage::Failed(at) => now.since(at) <= heartbeat * STEP_BEATS,
             CallStage::Off(_) => false,
         })
+    }
+
+    /// The resource for which the script that this one shares has failed since then.
+    fn failed_for(&self, node: &str, since: Instant) -> Option<String> {
+        let call = self.rivals.call(self.settings, node)?;
+        matches!(call.stage, CallStage::Failed(at) if at >= since).then(|| call.resource.clone())
     }
 
     /// What the others say of a node.
@@ -387,7 +395,17 @@ impl Fence {
                 let (stage, told_of) = (Stage::Due(due), Told::default());
                 self.jobs.insert(
                     node.to_string(),
-                    Job { epoch, since: now, stage, failed: 0, told: now, called: None, told_of, slot },
+                    Job {
+                        epoch,
+                        since: now,
+                        stage,
+                        failed: 0,
+                        failed_for: None,
+                        told: now,
+                        called: None,
+                        told_of,
+                        slot,
+                    },
                 );
             }
         }
@@ -395,6 +413,7 @@ impl Fence {
         let just_off: Vec<String> = just_off.map(|(node, _)| node.clone()).collect();
         let mut decision = Decision::default();
         for (node, job) in &mut self.jobs {
+            job.failed_for = job.failed_for.take().or_else(|| view.failed_for(node, job.since));
             let by = view.missed(node);
             // Who is alone now does not know whether the others hear it again.
             let is_missed =
@@ -526,6 +545,12 @@ impl Fence {
     pub(crate) fn fails(&self) -> Option<&str> {
         let fails = |job: &Job| job.failed > 0 && !matches!(job.stage, Stage::Off(_)) && self.cut_off.is_none();
         self.jobs.iter().find(|(_, job)| fails(job)).map(|(node, _)| node.as_str())
+    }
+
+    /// The same where the call was that of another resource, with the name of that.
+    pub(crate) fn fails_for(&self) -> Option<(&str, &str)> {
+        let mut open = self.jobs.iter().filter(|(_, job)| !matches!(job.stage, Stage::Off(_)));
+        open.find_map(|(node, job)| Some((node.as_str(), job.failed_for.as_deref()?)))
     }
 
     /// By how much a node is waited for longer than the file here says.

@@ -36,7 +36,7 @@ struct Held {
 pub(crate) struct Call {
     script: String,
     node: String,
-    resource: String,
+    pub(crate) resource: String,
     pub(crate) began: Instant,
     pub(crate) stage: CallStage,
 }

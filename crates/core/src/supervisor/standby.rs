@@ -128,10 +128,10 @@ pub(crate) fn standby(now: Instant, supervisor: &Supervisor) -> Option<Standby> 
     if let Some(why) = &fence.cut_off {
         return Some(Standby::Cannot(format!("this host is the one that is cut off: {why}")));
     }
-    if let Some(node) = fence.fails().filter(|_| keeps_votes(settings)) {
+    let fails = fence.fails().zip(Some(settings.name.as_str())).or_else(|| fence.fails_for());
+    if let Some((node, name)) = fails.filter(|_| keeps_votes(settings)) {
         return Some(Standby::Cannot(format!(
-            "{node} has to be fenced first, and that has failed; it is tried again (hastmonctl history --resource {})",
-            settings.name
+            "{node} has to be fenced first, and that has failed; it is tried again (hastmonctl history --resource {name})"
         )));
     }
     if let Some(node) = kept_for_a_failed_stop(now, supervisor) {

@@ -42,12 +42,14 @@ pub(super) fn read(
 ) -> impl Future<Output = Result<(Box<Config>, Sockets), ReloadError>> + use<> {
     let parts = looks::subjects(daemon);
     let needed = daemon.resources().iter().filter(|of| matches!(of.role(), Role::Primary | Role::Secondary));
+    let fences = needed.clone().map(|of| (of.settings().name.clone(), of.settings().fence.clone())).collect();
     let needed = needed.map(|of| (of.settings().name.clone(), of.settings().exec.clone())).collect();
     let listens = daemon.config().listen.clone();
     let load = move || -> Result<_, ReloadError> {
         let config = source.load()?;
         let listen = listen_addresses(&config.listen)?;
         let scripts = config.resources.iter().filter_map(|new| fault_of_new_script(new, &needed));
+        let scripts = scripts.chain(config.resources.iter().filter_map(|new| fault_of_new_fence(new, &fences)));
         let place =
             listen.first().filter(|_| config.listen != listens).and_then(|at| fault_of_new_listen(&config, at.ip()));
         let faults: Vec<_> = scripts.chain(place).collect();
@@ -81,4 +83,11 @@ fn fault_of_new_script(new: &Resource, needed: &BTreeMap<String, Program>) -> Op
         return None;
     }
     Some(format!("{}: exec {path}: {}", new.name, why_it_cannot_start(file)?))
+}
+
+/// Nobody would notice until a host has to be turned off. `fences`: of the same resources.
+fn fault_of_new_fence(new: &Resource, fences: &BTreeMap<String, Option<String>>) -> Option<String> {
+    let is_needed = *fences.get(&new.name)? != new.fence && new.role_on_start != Role::Watchdog;
+    let path = new.fence.as_ref().filter(|path| is_needed && Path::new(path).is_absolute())?;
+    Some(format!("{}: fence {path}: {}", new.name, why_it_cannot_start(Path::new(path))?))
 }

@@ -283,6 +283,9 @@ fn a_reload_with_a_script_that_cannot_be_started_changes_nothing() {
         lab.write_config(&config.replace(old.to_str().unwrap(), file(name).to_str().unwrap()));
         let output = lab.ctl("a", &["reload"]);
         assert!(output.code != 0 && output.stderr.contains(why), "{name}: {output:?}");
+        lab.write_config(&format!("fence {}\n{config}", file(name).display()));
+        let output = lab.ctl("a", &["reload"]);
+        assert!(output.code != 0 && output.stderr.contains(why), "fence {name}: {output:?}");
     }
     assert_eq!((lab.running("a"), lab.count("a", "stop res")), (1, 0));
 }

@@ -52,3 +52,16 @@ fn a_host_that_is_being_stopped_turns_nobody_off_for_resources_that_wait_for_the
     world.run_for(BEAT * 4);
     assert_eq!(fenced(&world), []);
 }
+
+#[test]
+fn no_resource_promises_a_takeover_while_the_script_that_it_shares_fails() {
+    let mut world = both_running(&THREE[..2], " fence /bin/fence\n fence_shared on\n", 0);
+    set_fence(&mut world, B, Behaviour::Fails(1), BEAT * 2);
+    // The other resource calls first.
+    world.apply(Fault::PauseResource(B, Some(BEAT)));
+    world.run_for(BEAT / 10);
+    world.apply(Fault::PowerLoss(A));
+    world.run_for(BEAT * 18);
+    let told = world.status(B).unwrap().standby_told.unwrap();
+    assert!(told.contains("that has failed") && told.contains("--resource web1"), "{told}");
+}
