@@ -64,7 +64,10 @@ pub fn trouble_of(own: IpAddr) -> Option<String> {
 /// The same when nothing gets through any interface of a host but to itself, for addresses like this one.
 pub fn trouble_of_all(like: IpAddr) -> Option<String> {
     let links = system::links(like).ok()?;
-    let outside = links.iter().filter(|link| !link.is_loopback && !link.held.is_empty());
+    // A tunnel stays up when the cable below it is pulled, so tunnels count only on a host that has nothing else.
+    let has_other = links.iter().any(|link| !link.is_loopback && !link.is_point_to_point);
+    let counts = |link: &Link| !(link.is_loopback || link.is_point_to_point && has_other);
+    let outside = links.iter().filter(|link| counts(link) && !link.held.is_empty());
     let troubles = outside.map(Link::trouble).collect::<Option<Vec<_>>>()?;
     Some(troubles.into_iter().next().unwrap_or_else(|| "no interface has an address".to_string()))
 }
@@ -83,13 +86,14 @@ impl Address {
     /// The interface for the address.
     fn choose<'a>(&self, links: &'a [Link]) -> Result<&'a Link, String> {
         if let Some(name) = &self.interface {
-            let named = links.iter().find(|link| link.name == *name);
-            return named.ok_or_else(|| {
+            return system::find(links, name).ok_or_else(|| {
                 let all: Vec<&str> = links.iter().map(|link| link.name.as_str()).take(MOST_NAMED).collect();
                 format!("there is no interface {name}; there are: {}", all.join(", "))
             });
         }
-        let near = || links.iter().filter(|link| !link.is_loopback && self.is_carried(link));
+        let is_any_carried = links.iter().any(|link| !link.is_loopback && self.is_carried(link));
+        let fits = |link: &Link| if is_any_carried { self.is_carried(link) } else { self.is_covered(link) };
+        let near = || links.iter().filter(|link| !link.is_loopback && fits(link));
         // A host with two in one subnet: the one that works.
         near().find(|link| link.trouble().is_none()).or_else(|| near().next()).ok_or_else(|| {
             format!(
@@ -108,9 +112,17 @@ impl Address {
             .any(|held| held.ip != self.subnet.ip && held.is_floating != Some(true) && self.subnet.contains(held.ip))
     }
 
+    /// Whether the address lies in a wider subnet of the host's own, as 192.0.2.10/32 does in 192.0.2.1/24.
+    fn is_covered(&self, link: &Link) -> bool {
+        let own = link.held.iter().filter(|held| held.ip != self.subnet.ip && held.is_floating != Some(true));
+        own.filter(|held| held.prefix > 0)
+            .any(|held| Subnet { ip: held.ip, prefix: held.prefix }.contains(self.subnet.ip))
+    }
+
     /// The prefix length that the address needs on an interface. On loopback a whole subnet would become this host.
     fn prefix_on(&self, link: &Link) -> u8 {
-        if link.is_loopback || self.is_carried(link) { self.subnet.longest() } else { self.subnet.prefix }
+        let has_route = self.is_carried(link) || self.interface.is_none() && self.is_covered(link);
+        if link.is_loopback || has_route { self.subnet.longest() } else { self.subnet.prefix }
     }
 
     /// Where the address is that comes and goes with the resource. What is the host's own is nothing of that, and stays whatever happens.
@@ -142,7 +154,7 @@ impl Address {
     /// Why an address that is there is the host's own: others would have it, too, and its end would cut the host off.
     fn why_own(&self, link: &Link, held: &Held) -> Option<String> {
         let (ip, name) = (self.subnet.ip, &link.name);
-        if held.is_leased {
+        if held.is_leased && held.is_floating != Some(true) {
             return Some(format!(
                 "{ip} is this host's own: {name} has it from DHCP or a router; choose one that no host has"
             ));
@@ -187,13 +199,23 @@ fn told(what: &str, error: &io::Error) -> String {
 impl Part for Address {
     fn check(&self) -> Result<(), String> {
         self.subnet.check()?;
-        if self.interface.is_none() && self.subnet.is_of_each_link() {
+        if self.interface.is_none() && self.subnet.ip.is_ipv6() && self.subnet.is_of_each_link() {
             return Err(format!("each link has this subnet, so name the interface: address {} eth0", self.subnet));
         }
         system::check_permission()?;
         let links = self.links()?;
         self.refuse_own(&links)?;
         self.choose(&links)?.trouble().map_or(Ok(()), Err)
+    }
+
+    fn doubt(&self) -> Option<String> {
+        let which = self.subnet.reserved_as()?;
+        let links = self.links().ok()?;
+        let link = self.choose(&links).ok().filter(|link| !link.is_loopback && !link.is_point_to_point)?;
+        Some(format!(
+            "{} is the {which} address of its subnet, so other hosts on {} may not reach it; check the prefix length, or choose another address",
+            self.subnet, link.name
+        ))
     }
 
     /// An announcement that is lost here is repeated by `status`. Whether another host has the address is not asked: that would delay the clients.
@@ -231,6 +253,15 @@ impl Part for Address {
         self.held(&links).try_for_each(|(link, held)| {
             let what = format!("cannot take it away from {}", link.name);
             system::remove(link, held).map_err(|error| told(&what, &error))
+        })?;
+        // Success rests on the same evidence as `status`: the kernel no longer lists the address.
+        let links = self.links()?;
+        let left = self.held(&links).next().map(|(link, _)| link.name.clone());
+        left.map_or(Ok(()), |name| {
+            Err(format!(
+                "{} is still on {name} after its removal: check whether a network manager adds it",
+                self.subnet.ip
+            ))
         })
     }
 

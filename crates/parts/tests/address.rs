@@ -4,7 +4,9 @@
 use std::fs;
 use std::net::UdpSocket;
 use std::os::fd::OwnedFd;
+use std::process::{Command, Stdio};
 
+use hastmon_parts::address::trouble_of_all;
 use hastmon_parts::watch::{ENOUGH_FOR, NOT_YET};
 use hastmon_parts::{Part, State};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
@@ -289,14 +291,86 @@ fn loopback_takes_one_address_and_no_subnet() {
     }
 }
 
+/// Checks, starts and stops an address on host `a`, and compares each state with what `ip` shows on `interface`.
+#[track_caller]
+fn assert_works(lan: &Lan, line: &str, interface: &str) {
+    let part = address(line);
+    let ip = format!("{}/", line.split('/').next().unwrap());
+    let is_listed = || lan.addresses("a", interface).iter().any(|held| held.starts_with(&ip));
+    assert_eq!(lan.inside("a", || part.check().and_then(|()| part.start())), Ok(()), "{line}");
+    assert_eq!((lan.inside("a", || part.status()), is_listed()), (State::Runs, true), "{line}");
+    assert_eq!(lan.inside("a", || part.stop(WITHIN)), Ok(()), "{line}");
+    assert_eq!((lan.inside("a", || part.status()), is_listed()), (State::Stopped, false), "{line}");
+}
+
+#[test]
+fn an_interface_without_a_hardware_address_takes_an_address() {
+    let Some(lan) = Lan::new(&["a"]) else { return };
+    lan.ip("a", "tuntap add vpn0 mode tun");
+    lan.ip("a", "link set vpn0 up");
+    lan.ip("a", "address add 198.51.100.1/24 dev vpn0");
+    // A tun device has a carrier while a program is attached to it (TUNSETIFF).
+    let attach = "import fcntl, os, struct, sys; \
+        fcntl.ioctl(os.open('/dev/net/tun', os.O_RDWR), 0x400454ca, struct.pack('16sH22x', b'vpn0', 0x1001)); sys.stdin.read()";
+    let mut vpn =
+        lan.inside("a", || Command::new("python3").args(["-c", attach]).stdin(Stdio::piped()).spawn()).unwrap();
+    let begin = now();
+    while lan.inside("a", || address("198.51.100.100/24 vpn0").check()).is_err() && now() - begin < 6 * LONGEST_WAIT {
+        poll(&mut [], Some(&Timespec { tv_sec: 0, tv_nsec: 20_000_000 })).unwrap();
+    }
+    for line in ["198.51.100.100/24 vpn0", "198.51.100.100/24", "203.0.113.9/32 vpn0", "2001:db8:1::9/64 vpn0"] {
+        assert_works(&lan, line, "vpn0");
+    }
+    // The tunnel does not hide that the host is unplugged.
+    lan.ip("bridge", "link set to-a down");
+    assert!(lan.inside("a", || trouble_of_all([192, 0, 2, 1].into())).unwrap().contains("eth0 has no link"));
+    drop(vpn.stdin.take());
+    assert!(vpn.wait().unwrap().success());
+}
+
+#[test]
+fn an_address_left_on_a_tunnel_is_not_stopped() {
+    let Some(lan) = Lan::new(&["a"]) else { return };
+    lan.ip("a", "tuntap add vpn0 mode tun");
+    lan.ip("a", "address add 192.0.2.100/32 dev vpn0");
+    let part = address("192.0.2.100/24");
+    assert!(unclear(lan.inside("a", || part.status())).contains("is on vpn0"));
+    lan.inside("a", || part.stop(WITHIN)).unwrap();
+    assert_eq!((lan.inside("a", || part.status()), lan.addresses("a", "vpn0")), (State::Stopped, Vec::new()));
+}
+
+#[test]
+fn unusual_addresses_that_the_kernel_accepts_work() {
+    let Some(lan) = Lan::new(&["a"]) else { return };
+    lan.ip("a", "link property add dev eth0 altname uplink");
+    lan.ip("a", "address add 169.254.0.1/16 dev eth0");
+    for line in [
+        "192.0.2.100/32",
+        "192.0.2.100/28",
+        "2001:db8::100/128",
+        "192.0.2.100/24 uplink",
+        "192.0.2.0/24",
+        "192.0.2.255/24",
+        "198.51.100.0/31 eth0",
+        "198.51.100.255/32 eth0",
+        "169.254.0.100/16",
+        "fe80::100/64 eth0",
+        "2001:db8:1::/127 eth0",
+    ] {
+        assert_works(&lan, line, "eth0");
+    }
+    let doubt = |line: &str| lan.inside("a", || address(line).doubt());
+    assert!(doubt("192.0.2.255/24").unwrap().contains("is the broadcast address of its subnet"));
+    assert!(doubt("192.0.2.0/24").unwrap().contains("is the network address of its subnet"));
+    assert_eq!(["192.0.2.255/24 lo", "192.0.2.0/31 eth0", "192.0.2.100/24"].map(doubt), [None, None, None]);
+}
+
 #[test]
 fn what_no_host_can_have_is_refused_in_words() {
     for (line, expected) in [
         ("192.0.2.10/33", "must be 1 to 32, as in 192.0.2.10/24"),
         ("192.0.2.10/0", "must be 1 to 32"),
         ("2001:db8::10/129", "must be 1 to 128, as in 2001:db8::10/64"),
-        ("192.0.2.0/24", "the first address of its subnet"),
-        ("192.0.2.255/24", "the last address of its subnet"),
         ("0.0.0.0/8", "no host can have"),
         ("224.0.0.1/24", "no host can have"),
         ("ff02::1/64", "no host can have"),

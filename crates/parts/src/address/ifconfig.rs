@@ -22,10 +22,16 @@ pub(super) fn links(ip: IpAddr) -> io::Result<Vec<Link>> {
         is_up: interface.has_flag("UP"),
         has_carrier: interface.has_carrier,
         is_loopback: interface.has_flag("LOOPBACK"),
+        is_point_to_point: interface.has_flag("POINTOPOINT"),
         held: interface.addresses.iter().filter(|inet| inet.ip.is_ipv4() == ip.is_ipv4()).map(held).collect(),
         name: interface.name,
     });
     Ok(links.collect())
+}
+
+/// Finds an interface by its name.
+pub(super) fn find<'a>(links: &'a [Link], name: &str) -> Option<&'a Link> {
+    links.iter().find(|link| link.name == name)
 }
 
 fn held(inet: &Inet) -> Held {
@@ -42,7 +48,15 @@ fn held(inet: &Inet) -> Held {
 
 /// Adds an address. Returns when the kernel uses it.
 pub(super) fn add(link: &Link, ip: IpAddr, prefix: u8) -> io::Result<()> {
-    ifconfig(&[&link.name, family(ip), &format!("{}/{prefix}", scoped(link, ip)), "alias"])?;
+    let address = scoped(link, ip);
+    let with_prefix = format!("{address}/{prefix}");
+    let mut arguments = vec![link.name.as_str(), family(ip), with_prefix.as_str()];
+    if link.is_point_to_point && ip.is_ipv4() {
+        // The kernel requires a destination address on such an interface.
+        arguments.push(&address);
+    }
+    arguments.push("alias");
+    ifconfig(&arguments)?;
     for _ in 0..LOOKS {
         let is_tentative = links(ip)?.iter().flat_map(|link| &link.held).any(|held| held.ip == ip && held.is_tentative);
         if !is_tentative {

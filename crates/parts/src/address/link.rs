@@ -18,9 +18,17 @@ pub(super) struct Link {
     pub(super) is_loopback: bool,
     /// Its addresses of the family that was asked for.
     pub(super) held: Vec<Held>,
-    /// What the system needs to know it by.
+    /// A tunnel or another link with a single peer. Its carrier says nothing about the network below it.
+    pub(super) is_point_to_point: bool,
+    /// The kernel's index of the interface.
     #[cfg(target_os = "linux")]
-    pub(super) handle: LinkAddr,
+    pub(super) index: u32,
+    /// The hardware address. Tunnels such as tun and WireGuard have none.
+    #[cfg(target_os = "linux")]
+    pub(super) hardware: Option<LinkAddr>,
+    /// False for interfaces with the NOARP flag, such as dummy interfaces.
+    #[cfg(target_os = "linux")]
+    pub(super) uses_arp: bool,
 }
 
 impl Link {

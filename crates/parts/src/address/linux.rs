@@ -8,8 +8,7 @@ use netlink_packet_route::AddressFamily;
 use netlink_packet_route::address::{
     AddressAttribute, AddressFlags, AddressHeaderFlags, AddressMessage, AddressProtocol, CacheInfo,
 };
-use nix::net::if_::InterfaceFlags;
-use nix::sys::socket::LinkAddr;
+use nix::net::if_::{InterfaceFlags, if_nametoindex};
 use rustix::event::{Timespec, poll};
 use rustix::time::{ClockId, clock_gettime};
 
@@ -40,8 +39,15 @@ pub(super) fn links(ip: IpAddr) -> io::Result<Vec<Link>> {
     let keeps_marks = keeps_marks(&rustix::system::uname().release().to_string_lossy());
     let mut links = Vec::new();
     for entry in nix::ifaddrs::getifaddrs()? {
-        let Some(handle) = entry.address.and_then(|address| address.as_link_addr().copied()) else { continue };
-        let own = addresses.iter().filter(|message| index(&handle) == Some(message.header.index));
+        // Each interface has one entry with its hardware address, or with no address if it has none. The other entries are IP addresses.
+        let hardware = entry.address.and_then(|address| address.as_link_addr().copied());
+        let index = match (hardware, entry.address) {
+            (Some(hardware), _) => u32::try_from(hardware.ifindex()).ok(),
+            (None, None) => index_of(&entry.interface_name)?,
+            (None, Some(_)) => None,
+        };
+        let Some(index) = index else { continue };
+        let own = addresses.iter().filter(|message| message.header.index == index);
         links.push(Link {
             name: entry.interface_name,
             is_up: entry.flags.contains(InterfaceFlags::IFF_UP),
@@ -49,7 +55,10 @@ pub(super) fn links(ip: IpAddr) -> io::Result<Vec<Link>> {
             has_carrier: entry.flags.contains(InterfaceFlags::IFF_LOWER_UP | InterfaceFlags::IFF_RUNNING),
             is_loopback: entry.flags.contains(InterfaceFlags::IFF_LOOPBACK),
             held: own.filter_map(|message| held(message, keeps_marks)).collect(),
-            handle,
+            is_point_to_point: entry.flags.contains(InterfaceFlags::IFF_POINTOPOINT),
+            index,
+            hardware,
+            uses_arp: !entry.flags.contains(InterfaceFlags::IFF_NOARP),
         });
     }
     Ok(links)
@@ -65,8 +74,21 @@ fn family(ip: IpAddr) -> AddressFamily {
     if ip.is_ipv4() { AddressFamily::Inet } else { AddressFamily::Inet6 }
 }
 
-fn index(link: &LinkAddr) -> Option<u32> {
-    u32::try_from(link.ifindex()).ok()
+/// The index of an interface, or `None` if there is no such interface.
+fn index_of(name: &str) -> io::Result<Option<u32>> {
+    match if_nametoindex(name) {
+        Ok(index) => Ok(Some(index)),
+        Err(nix::errno::Errno::ENODEV) => Ok(None),
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// Finds an interface by any name that the kernel accepts, including alternative names.
+pub(super) fn find<'a>(links: &'a [Link], name: &str) -> Option<&'a Link> {
+    links.iter().find(|link| link.name == name).or_else(|| {
+        let index = index_of(name).ok()??;
+        links.iter().find(|link| link.index == index)
+    })
 }
 
 fn mark(message: &AddressMessage) -> Option<AddressProtocol> {
@@ -115,7 +137,7 @@ pub(super) fn add(link: &Link, ip: IpAddr, prefix: u8) -> io::Result<()> {
     let mut message = AddressMessage::default();
     message.header.family = family(ip);
     message.header.prefix_len = prefix;
-    message.header.index = index(&link.handle).ok_or(io::ErrorKind::NotFound)?;
+    message.header.index = link.index;
     message.attributes =
         vec![AddressAttribute::Local(ip), AddressAttribute::Address(ip), AddressAttribute::Protocol(MARK)];
     if ip.is_ipv6() {

@@ -52,14 +52,18 @@ impl Subnet {
         if self.ip.is_unspecified() || self.ip.is_multicast() || self.ip == IpAddr::V4(Ipv4Addr::BROADCAST) {
             return Err(format!("no host can have this address; write one like {}", self.example()));
         }
-        let IpAddr::V4(ip) = self.ip else { return Ok(()) };
-        // Subnets of one or two addresses have neither.
-        let host = ip.to_bits() & !self.mask_v4();
-        if self.prefix <= 30 && (host == 0 || host == !self.mask_v4()) {
-            let which = if host == 0 { "first" } else { "last" };
-            return Err(format!("{self} is the {which} address of its subnet, which no host can have; choose another"));
-        }
         Ok(())
+    }
+
+    /// Whether this is the network or the broadcast address of an IPv4 subnet, and which. /31 and /32 have neither.
+    pub(super) fn reserved_as(&self) -> Option<&'static str> {
+        let IpAddr::V4(ip) = self.ip else { return None };
+        match ip.to_bits() & !self.mask_v4() {
+            _ if self.prefix > 30 => None,
+            0 => Some("network"),
+            host if host == !self.mask_v4() => Some("broadcast"),
+            _ => None,
+        }
     }
 
     fn example(&self) -> &'static str {

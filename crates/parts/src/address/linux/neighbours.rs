@@ -48,7 +48,7 @@ pub(in super::super) fn announce(link: &Link, ip: IpAddr) -> io::Result<()> {
             let router = if forwarding.is_ok_and(|value| value.trim() != "0") { FROM_ROUTER } else { 0 };
             let packet = discovery(ADVERTISEMENT, router | OVERRIDE, ip, mac);
             let socket = discovery_socket(link, ip)?;
-            sendto(&socket, &packet, SendFlags::empty(), &SocketAddrV6::new(ALL_NODES, 0, 0, index(link)))?;
+            sendto(&socket, &packet, SendFlags::empty(), &SocketAddrV6::new(ALL_NODES, 0, 0, link.index))?;
         }
     }
     Ok(())
@@ -56,7 +56,7 @@ pub(in super::super) fn announce(link: &Link, ip: IpAddr) -> io::Result<()> {
 
 /// The hardware address of another host that answers for the address.
 pub(in super::super) fn other_holder(links: &[Link], link: &Link, ip: IpAddr) -> io::Result<Option<String>> {
-    let Some(mac) = mac_of(link) else { return Ok(None) };
+    let Some(mac) = mac_of(link).filter(|_| link.uses_arp) else { return Ok(None) };
     let found = match ip {
         IpAddr::V4(ip) => {
             let socket = arp_socket(Some(eth::ARP))?;
@@ -73,7 +73,7 @@ pub(in super::super) fn other_holder(links: &[Link], link: &Link, ip: IpAddr) ->
             let Some(local) = local else { return Ok(None) };
             let socket = discovery_socket(link, local)?;
             let packet = discovery(SOLICITATION, 0, ip, mac);
-            sendto(&socket, &packet, SendFlags::empty(), &SocketAddrV6::new(solicited(ip), 0, 0, index(link)))?;
+            sendto(&socket, &packet, SendFlags::empty(), &SocketAddrV6::new(solicited(ip), 0, 0, link.index))?;
             answer(&socket, links, |packet| advertiser(packet, ip))?
         }
     };
@@ -96,7 +96,9 @@ fn answer(socket: &OwnedFd, links: &[Link], sender: impl Fn(&[u8]) -> Option<Mac
         }
         let (length, _) = recv(socket, &mut buffer[..], RecvFlags::DONTWAIT)?;
         let found = buffer.get(..length).and_then(&sender);
-        if let Some(mac) = found.filter(|mac| !links.iter().any(|link| link.handle.addr() == Some(*mac))) {
+        if let Some(mac) =
+            found.filter(|mac| !links.iter().any(|link| link.hardware.and_then(|own| own.addr()) == Some(*mac)))
+        {
             return Ok(Some(mac));
         }
     }
@@ -106,12 +108,8 @@ fn answer(socket: &OwnedFd, links: &[Link], sender: impl Fn(&[u8]) -> Option<Mac
 fn mac_of(link: &Link) -> Option<Mac> {
     /// `ARPHRD_ETHER`.
     const ETHERNET: u16 = 1;
-    let mac = link.handle.addr().filter(|mac| *mac != [0; 6]);
-    mac.filter(|_| link.handle.hatype() == ETHERNET && !link.is_loopback)
-}
-
-fn index(link: &Link) -> u32 {
-    u32::try_from(link.handle.ifindex()).unwrap_or(0)
+    let hardware = link.hardware.filter(|hardware| hardware.hatype() == ETHERNET && !link.is_loopback)?;
+    hardware.addr().filter(|mac| *mac != [0; 6])
 }
 
 /// A socket for all interfaces. To bind it to one would take the kernel some 10 ms, in which clients wait.
@@ -120,7 +118,8 @@ fn arp_socket(protocol: Option<Protocol>) -> io::Result<OwnedFd> {
 }
 
 fn send_frame(socket: &OwnedFd, link: &Link, frame: &[u8]) -> io::Result<()> {
-    nix::sys::socket::sendto(socket.as_raw_fd(), frame, &link.handle, MsgFlags::empty())?;
+    let hardware = link.hardware.ok_or(io::ErrorKind::Unsupported)?;
+    nix::sys::socket::sendto(socket.as_raw_fd(), frame, &hardware, MsgFlags::empty())?;
     Ok(())
 }
 
@@ -142,7 +141,7 @@ fn discovery_socket(link: &Link, from: Ipv6Addr) -> io::Result<OwnedFd> {
     // Receivers drop what may have come over a router.
     set_ipv6_multicast_hops(&socket, 255)?;
     set_ipv6_multicast_loop(&socket, false)?;
-    let scope = if from.is_unicast_link_local() { index(link) } else { 0 };
+    let scope = if from.is_unicast_link_local() { link.index } else { 0 };
     bind(&socket, &SocketAddrV6::new(from, 0, 0, scope))?;
     Ok(socket)
 }
