@@ -3,6 +3,8 @@
 #![cfg(target_os = "linux")]
 
 mod apart;
+#[path = "filesystem/release.rs"]
+mod release;
 
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader};
@@ -57,6 +59,10 @@ impl Lab {
 
     fn part(&self) -> Filesystem {
         Filesystem::new(self.text("disk"), self.path("www"), None, None)
+    }
+
+    fn keeping_users(&self, device: &str) -> Filesystem {
+        Filesystem::new(device.into(), self.path("www"), None, Some("x-hastmon.keep-users".into()))
     }
 }
 
@@ -169,7 +175,7 @@ fn directories_with_blanks_slashes_and_links_in_their_names_are_found_again() {
 fn a_process_that_keeps_it_busy_is_named_with_what_it_holds() {
     let test = "a_process_that_keeps_it_busy_is_named_with_what_it_holds";
     let Some(lab) = Lab::new(test) else { return };
-    let part = lab.part();
+    let part = lab.keeping_users(&lab.text("disk"));
     part.start().unwrap();
     let script = format!("exec 3> {}; echo ready; exec sleep 60", lab.text("www/log"));
     let process = Process::shell(&script, Path::new("/"));
@@ -188,7 +194,7 @@ fn a_process_that_keeps_it_busy_is_named_with_what_it_holds() {
 fn a_process_that_ends_soon_delays_a_stop_and_does_not_fail_it() {
     let test = "a_process_that_ends_soon_delays_a_stop_and_does_not_fail_it";
     let Some(lab) = Lab::new(test) else { return };
-    let part = lab.part();
+    let part = lab.keeping_users(&lab.text("disk"));
     part.start().unwrap();
     let mut child = Command::new("sleep").arg("1").current_dir(lab.path("www")).spawn().unwrap();
     assert_eq!(part.stop(PLENTY), Ok(()));
@@ -199,7 +205,7 @@ fn a_process_that_ends_soon_delays_a_stop_and_does_not_fail_it() {
 fn a_service_with_mounts_of_its_own_is_named_too() {
     let test = "a_service_with_mounts_of_its_own_is_named_too";
     let Some(lab) = Lab::new(test) else { return };
-    let part = lab.part();
+    let part = lab.keeping_users(&lab.text("disk"));
     // As systemd does it: what is unmounted on the host is unmounted there, unless somebody uses it.
     assert!(run("mount", &["--make-rshared", "/"]));
     part.start().unwrap();
@@ -235,8 +241,8 @@ fn what_was_unmounted_lazily_and_goes_on_writing_keeps_a_stop_from_succeeding() 
     let test = "what_was_unmounted_lazily_and_goes_on_writing_keeps_a_stop_from_succeeding";
     let Some(lab) = Lab::new(test) else { return };
     let disk = LoopDevice::new(&lab.text("disk"));
-    let by_hand = Filesystem::new(disk.0.clone(), lab.path("www"), None, None);
-    for part in [by_hand, lab.part()] {
+    let by_hand = lab.keeping_users(&disk.0);
+    for part in [by_hand, lab.keeping_users(&lab.text("disk"))] {
         part.start().unwrap();
         let script = format!("exec 3> {}; echo ready; exec sleep 60", lab.text("www/log"));
         let process = Process::shell(&script, Path::new("/"));
@@ -244,7 +250,7 @@ fn what_was_unmounted_lazily_and_goes_on_writing_keeps_a_stop_from_succeeding() 
         let error = part.stop(Duration::from_secs(1)).unwrap_err();
         let expected = format!("process {} (sleep) has /log", process.0.id());
         assert!(
-            error.contains("is still in use, though it is mounted nowhere") && error.ends_with(&expected),
+            error.contains("is still in use, though it is mounted nowhere") && error.contains(&expected),
             "{error}"
         );
         drop(process);
@@ -393,7 +399,7 @@ fn what_is_mounted_over_it_goes_with_it_and_what_is_below_stays() {
 fn a_mount_inside_it_is_named_as_what_keeps_it_busy() {
     let test = "a_mount_inside_it_is_named_as_what_keeps_it_busy";
     let Some(lab) = Lab::new(test) else { return };
-    let part = lab.part();
+    let part = lab.keeping_users(&lab.text("disk"));
     part.start().unwrap();
     fs::create_dir(lab.path("www/cache")).unwrap();
     assert!(run("mount", &["-t", "tmpfs", "cache", &lab.text("www/cache")]));

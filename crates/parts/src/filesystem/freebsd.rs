@@ -4,6 +4,9 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use rustix::process::{Pid, getpid, getppid};
+
+use super::note::Noted;
 use super::table::{Mount, has_option, unescaped};
 use crate::program::{PATH, run};
 
@@ -21,7 +24,8 @@ pub(super) fn table() -> io::Result<Vec<Mount>> {
         };
         let directory = PathBuf::from(unescaped(directory.as_bytes()));
         // Later ones are above earlier ones.
-        let parent = table.iter().rev().find(|below| below.directory == directory).map_or(0, |below| below.id);
+        let parent =
+            table.iter().rev().find(|below| directory.starts_with(&below.directory)).map_or(0, |below| below.id);
         let read_only = fields.next().is_some_and(|options| has_option(options, &["ro", "read-only"]));
         let source = unescaped(source.as_bytes()).to_string_lossy().into_owned();
         let root = PathBuf::from("/");
@@ -78,6 +82,60 @@ pub(super) fn mounted_here(device: &str) -> Option<String> {
 }
 
 /// Jails share the table of the host.
-pub(super) fn still_used(device: &str) -> Option<String> {
+pub(super) fn still_used(device: &str, _noted: Option<&Noted>) -> Option<String> {
     mounted_here(device)
+}
+
+/// The processes that a stop may end because they use one of these mounts, each with its number and name.
+pub(super) fn users(mounts: &[Mount]) -> Vec<(Pid, String)> {
+    let output =
+        |command: &mut Command| run(command.env("PATH", PATH), None).map(|ended| ended.output).unwrap_or_default();
+    // fuser(1) selects by file system, so for nullfs it could name users of the original directory.
+    let own = mounts.iter().filter(|mount| mount.kind != "nullfs");
+    // It prints the process ids to standard output, and everything else to standard error.
+    let lists: Vec<String> =
+        own.map(|mount| output(Command::new("fuser").args(["-c", "-m"]).arg(&mount.directory))).collect();
+    let numbers = lists.iter().flat_map(|list| list.split_whitespace()).filter_map(|number| number.parse::<i32>().ok());
+    let pids = numbers.filter(|number| *number > 1).filter_map(Pid::from_raw);
+    let named = |pid: Pid| {
+        let name = output(Command::new("ps").args(["-o", "comm=", "-p", &pid.to_string()]));
+        let name = name.trim();
+        (!name.is_empty() && name != "hastmon").then(|| (pid, format!("{pid} ({name})")))
+    };
+    pids.filter(|pid| *pid != getpid() && Some(*pid) != getppid()).filter_map(named).collect()
+}
+
+/// There are none: a mount stays in the table for as long as it is used.
+pub(super) fn hidden_users(_device: &str, _noted: &Noted) -> Vec<(Pid, String)> {
+    Vec::new()
+}
+
+/// There is none to wait for: a mount leaves the table only after its write-back.
+pub(super) fn unfinished_command(_directory: &Path) -> Option<String> {
+    None
+}
+
+/// Unmounts do not propagate on FreeBSD.
+pub(super) fn isolate(_tree: &[Mount], _table: &[Mount]) -> Result<(), String> {
+    Ok(())
+}
+
+/// FreeBSD unmounts a UFS whose disk has failed, which the table shows.
+pub(super) fn is_shut_down(_mount: &Mount) -> bool {
+    false
+}
+
+/// Repairs a UFS that a failed node has left dirty: the kernel refuses to mount it for writing. `fsck -p` skips a clean one.
+pub(super) fn repair(device: &str, kind: Option<&str>) -> Result<(), String> {
+    // `mount` assumes UFS if no type is given.
+    if kind.is_some_and(|kind| kind != "ufs") || !device.starts_with("/dev/") || mounted_here(device).is_some() {
+        return Ok(());
+    }
+    match run(Command::new("fsck").args(["-t", "ufs", "-p", device]).env("PATH", PATH), None) {
+        Ok(ended) if ended.succeeded() => Ok(()),
+        Ok(ended) => {
+            Err(format!("fsck -p cannot repair {device}: {}; run `fsck -t ufs {device}` by hand", ended.words()))
+        }
+        Err(error) => Err(format!("{device} cannot be checked: the program fsck cannot be run: {error}")),
+    }
 }

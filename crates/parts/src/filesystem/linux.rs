@@ -6,17 +6,24 @@ use std::io;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{AtFlags, CWD, Mode, OFlags, Statx, StatxFlags, major, minor, statx};
+use rustix::fs::{Mode, OFlags, getxattr, major, minor};
 use rustix::io::Errno;
+use rustix::mount::{MountPropagationFlags, mount_change};
+use rustix::process::Pid;
 
 use super::disks;
+use super::note::{Note, Noted};
 use super::table::{Mount, has_option, unescaped};
-use crate::proc;
+use super::users::{self, name, processes};
+
+pub(super) use super::users::unfinished_command;
 
 /// How many of those that keep a mount busy are named: the message is one line of a log.
 const MOST_NAMED: usize = 5;
 /// The major number of loop devices.
 const LOOP: u32 = 7;
+/// Local file systems that the kernel shuts down after an error. Network and cluster file systems are left out: asking them can hang.
+const SHUTTING_DOWN: [&str; 5] = ["ext2", "ext3", "ext4", "xfs", "f2fs"];
 
 /// All mounts that this process sees.
 pub(super) fn table() -> io::Result<Vec<Mount>> {
@@ -149,26 +156,80 @@ fn is_bound(mount: &Mount, directory: &Path, table: &[Mount]) -> bool {
     holding.disk == mount.disk && holding.root.join(inside).components().eq(mount.root.components())
 }
 
-/// What keeps a mount busy: mounts on it, and processes with what they hold. Also those that see it in a mount namespace of their own, as many
-/// services do. It takes some 40 ms on a host with many processes.
+/// What keeps a mount busy: mounts on it, and processes with what they hold.
 pub(super) fn keeps_busy(mount: &Mount) -> String {
     let mut named: Vec<String> = Vec::new();
     for other in table().unwrap_or_default().iter().filter(|other| other.parent == mount.id && other.id != mount.id) {
         named.push(format!("{} is mounted on {}", other.source, other.directory.display()));
     }
-    let copies: HashSet<u64> = namespaces()
-        .iter()
-        .flat_map(|process| table_of(process).unwrap_or_default())
-        .filter(|copy| (copy.disk, &copy.root, &copy.directory) == (mount.disk, &mount.root, &mount.directory))
-        .map(|copy| copy.id)
-        .chain([mount.id])
-        .collect();
-    named.extend(holders(|found| copies.contains(&found.stx_mnt_id)));
+    let ids = ids_with_copies(std::slice::from_ref(mount));
+    named.extend(users::describe(|file| ids.contains(&file.mount)));
     if named.is_empty() {
         return "no process has a file there: look for a loop device, swap space or an NFS server that uses it"
             .to_owned();
     }
     in_words(named)
+}
+
+/// The ids of these mounts and of their copies in other mount namespaces, which many services have.
+fn ids_with_copies(mounts: &[Mount]) -> HashSet<u64> {
+    let is_copy = |copy: &Mount| {
+        mounts
+            .iter()
+            .any(|mount| (copy.disk, &copy.root, &copy.directory) == (mount.disk, &mount.root, &mount.directory))
+    };
+    all_mounts().filter(is_copy).map(|copy| copy.id).chain(mounts.iter().map(|mount| mount.id)).collect()
+}
+
+/// The mounts of all mount namespaces that have a process.
+fn all_mounts() -> impl Iterator<Item = Mount> {
+    namespaces().into_iter().flat_map(|process| table_of(&process).unwrap_or_default())
+}
+
+/// The processes that a stop may end because they use one of these mounts, each with its number and name.
+pub(super) fn users(mounts: &[Mount]) -> Vec<(Pid, String)> {
+    let ids = ids_with_copies(mounts);
+    users::to_end(|file| ids.contains(&file.mount))
+}
+
+/// The same for a disk that has left our table of mounts: users in a container, or of a lazily unmounted file system.
+pub(super) fn hidden_users(device: &str, noted: &Noted) -> Vec<(Pid, String)> {
+    let is_ours = nodes(device, Some(noted)).iter().any(|node| node.to_str().and_then(disk) == Some(noted.disk));
+    // A mount on another directory belongs to an administrator or to another resource, and so do its users.
+    if !is_ours || table().map_or(true, |table| table.iter().any(|mount| mount.disk == noted.disk)) {
+        return Vec::new();
+    }
+    users::to_end(|file| file.disk == Some(noted.disk))
+}
+
+/// Keeps unmounts inside a tree from reaching the originals of its bind mounts: after `mount --rbind /dev`, they would unmount the host's /dev/pts.
+pub(super) fn isolate(tree: &[Mount], table: &[Mount]) -> Result<(), String> {
+    let has_children = |mount: &Mount| tree.iter().any(|child| child.parent == mount.id && child.id != mount.id);
+    let has_original = |mount: &Mount| table.iter().any(|other| other.disk == mount.disk && !tree.contains(other));
+    for mount in tree.iter().filter(|mount| has_children(mount) && has_original(mount)) {
+        match mount_change(&mount.directory, MountPropagationFlags::DOWNSTREAM) {
+            // Another mount hides this one, and is unmounted first.
+            Ok(()) | Err(Errno::INVAL | Errno::NOENT) => {}
+            Err(error) => {
+                return Err(format!(
+                    "the mounts inside {} cannot be unmounted safely: {error}",
+                    mount.directory.display()
+                ));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Whether the kernel shuts this type of file system down after an error and leaves it mounted.
+pub(super) fn can_shut_down(mount: &Mount) -> bool {
+    SHUTTING_DOWN.contains(&mount.kind.as_str())
+}
+
+/// Whether the kernel has shut a mounted file system down. XFS never shows that in the table of mounts, and ext4 only since Linux 6.15. Both refuse
+/// to read an extended attribute then. The root inode is in memory, so the question writes nothing and normally reads nothing.
+pub(super) fn is_shut_down(mount: &Mount) -> bool {
+    can_shut_down(mount) && getxattr(&mount.directory, "user.hastmon", &mut [0_u8; 1][..]) == Err(Errno::IO)
 }
 
 /// Names some, and says how many more there are.
@@ -181,22 +242,6 @@ fn in_words(mut named: Vec<String>) -> String {
     named.join(", ")
 }
 
-/// The processes that have a file of a certain kind, each with one of them.
-fn holders(is_there: impl Fn(&Statx) -> bool) -> Vec<String> {
-    let with_path =
-        |process: PathBuf| Some(format!("process {} has {}", name(&process), held(&process, &is_there)?.display()));
-    processes().filter_map(with_path).collect()
-}
-
-/// What of a process is such a file: its directory, its program, an open or mapped file. Asked without touching a disk.
-fn held(process: &Path, is_there: impl Fn(&Statx) -> bool) -> Option<PathBuf> {
-    let own = ["cwd", "root", "exe"].map(|name| process.join(name));
-    let files = ["fd", "map_files"].into_iter().filter_map(|name| fs::read_dir(process.join(name)).ok());
-    let mut all = own.into_iter().chain(files.flatten().flatten().map(|entry| entry.path()));
-    let look = |path: &PathBuf| statx(CWD, path, AtFlags::STATX_DONT_SYNC, StatxFlags::MNT_ID);
-    all.find(|link| look(link).is_ok_and(|found| is_there(&found))).and_then(|link| fs::read_link(link).ok())
-}
-
 /// Where this process sees the disk of a device mounted, in words.
 pub(super) fn mounted_here(device: &str) -> Option<String> {
     place(&table().ok()?, device, disk(device)).map(|place| format!("{place}: unmount it there"))
@@ -206,27 +251,48 @@ pub(super) fn mounted_here(device: &str) -> Option<String> {
 ///
 /// The table does not tell all: a container keeps its own copy of a mount, and what was unmounted lazily is in no table and goes on writing. But the
 /// kernel lets nobody open a disk for himself alone while it has a file system of it.
-pub(super) fn still_used(device: &str) -> Option<String> {
-    let open = |node: &PathBuf| rustix::fs::open(node, OFlags::RDONLY | OFlags::EXCL | OFlags::CLOEXEC, Mode::empty());
-    let used = nodes(device).into_iter().find(|node| open(node).is_err_and(|error| error == Errno::BUSY))?;
+pub(super) fn still_used(device: &str, noted: Option<&Noted>) -> Option<String> {
+    let used = nodes(device, noted).into_iter().find(|node| is_claimed(node))?;
     if let Some(place) = mounted_here(device).or_else(|| mounted_in_namespace(device)) {
         return Some(place);
     }
-    let (major, minor) = disk(used.to_str()?)?;
+    let used = disk(used.to_str()?)?;
     // btrfs: other subvolumes of the disk are parts of their own.
-    let is_shared = |mount: &Mount| mount.disk.0 == 0 && disk(&mount.source) == Some((major, minor));
+    let is_shared = |mount: &Mount| mount.disk.0 == 0 && disk(&mount.source) == Some(used);
     if table().unwrap_or_default().iter().any(is_shared) {
-        return None;
+        let noted = noted?;
+        let is_inside =
+            |root: &Path| root == noted.root || noted.root != Path::new("/") && root.starts_with(&noted.root);
+        let is_of_other_part = |mount: &Mount| mount.root != noted.root && Note::of(&mount.directory).exists();
+        let copy = all_mounts().find(|mount| is_shared(mount) && is_inside(&mount.root) && !is_of_other_part(mount))?;
+        return Some(format!("mounted on {}, here or in a container: unmount it there", copy.directory.display()));
     }
-    let holders = holders(|found| (found.stx_dev_major, found.stx_dev_minor) == (major, minor));
+    let holders = users::describe(|file| file.disk == Some(used));
     let who = if holders.is_empty() { "no process has a file of it".to_owned() } else { in_words(holders) };
-    Some(format!("in use, though it is mounted nowhere, as after `umount -l` or while fsck runs: {who}"))
+    Some(format!(
+        "in use, though it is mounted nowhere, as during write-back, after `umount -l` or while fsck runs: {who}"
+    ))
 }
 
-/// The disk of a device: itself, or the loop devices that show an image file.
-fn nodes(device: &str) -> Vec<PathBuf> {
+/// Whether a file system or another exclusive user has a disk.
+fn is_claimed(node: &Path) -> bool {
+    // The kernel lists these file systems until they are closed. Reading the list works even if the disk cannot be opened.
+    let name = fs::canonicalize(node).ok().and_then(|node| node.file_name().map(PathBuf::from));
+    let is_listed =
+        |name: PathBuf| SHUTTING_DOWN.iter().any(|kind| Path::new("/sys/fs").join(kind).join(&name).exists());
+    let flags = OFlags::RDONLY | OFlags::EXCL | OFlags::NONBLOCK | OFlags::CLOEXEC;
+    name.is_some_and(is_listed) || rustix::fs::open(node, flags, Mode::empty()).is_err_and(|error| error == Errno::BUSY)
+}
+
+/// The disk of a device: itself, the disk that was mounted under a name which no longer resolves, or the loop devices that show an image file.
+fn nodes(device: &str, noted: Option<&Noted>) -> Vec<PathBuf> {
     if disk(device).is_some() {
         return vec![node(device)];
+    }
+    if node(device).starts_with("/dev") && !node(device).exists() {
+        let is_unchanged =
+            |noted: &&Noted| disk(&noted.source).is_some_and(|disk| noted.disk.0 == 0 || disk == noted.disk);
+        return noted.filter(is_unchanged).map(|noted| PathBuf::from(&noted.source)).into_iter().collect();
     }
     let Ok(image) = fs::canonicalize(device) else { return Vec::new() };
     let shows_it = |disk: &PathBuf| {
@@ -256,15 +322,6 @@ fn place(table: &[Mount], device: &str, disk: Option<(u32, u32)>) -> Option<Stri
 fn namespaces() -> Vec<PathBuf> {
     let mut seen = HashSet::new();
     processes().filter(|process| fs::read_link(process.join("ns/mnt")).is_ok_and(|space| seen.insert(space))).collect()
-}
-
-fn processes() -> impl Iterator<Item = PathBuf> {
-    proc::all().into_iter().flatten().flatten().map(|process| Path::new("/proc").join(process.to_string()))
-}
-
-/// Number and name of a process: `1234 (nginx)`.
-fn name(process: &Path) -> String {
-    proc::name(process.file_name().unwrap_or_default().display())
 }
 
 #[cfg(test)]

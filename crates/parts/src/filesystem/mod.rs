@@ -1,10 +1,11 @@
 //! A file system that is mounted on the node that has the resource.
 //!
 //! `mount` and `umount` of the system do the work: they know labels, types, loop devices, and the helpers of network file systems. What there is
-//! afterwards is read in the table of mounts. A disk or a server that hangs does not hang a look at it.
+//! afterwards is read in the table of mounts. A server that hangs does not hang a look at it.
 //!
 //! Two nodes that mount an ordinary file system at once destroy it. So in doubt a mount is taken for ours, a stop succeeds only when nothing on
-//! this host has the disk mounted any more, and nothing is ever unmounted lazily or by force.
+//! this host has the disk mounted any more, and nothing is ever unmounted lazily or by force. A node that has used the file system reports it
+//! as stopped only on that same evidence.
 
 use std::fs::{self, File};
 use std::io::{ErrorKind, Write as _};
@@ -18,27 +19,36 @@ use std::time::Duration;
 use crate::watch::{ENOUGH_FOR, Sign, Watch};
 use crate::{Part, State};
 
-use crate::program::{PATH, now, pause, run};
-use note::Note;
+use crate::program::{PATH, run};
+use note::{InUse, Note};
+use stop::Stop;
 use table::{Mount, has_option, stack};
 
 #[cfg(target_os = "linux")]
 mod disks;
 mod fstab;
 mod note;
+mod stop;
 #[cfg_attr(not(target_os = "linux"), path = "freebsd.rs")]
 #[cfg_attr(target_os = "linux", path = "linux.rs")]
 mod system;
 mod table;
+#[cfg(target_os = "linux")]
+mod users;
 
 /// Among the options of mount it asks for a look at whether the disk takes writes. Like all that begin with `x-` it is nothing to the kernel.
 const WRITE_CHECK: &str = "x-hastmon.write";
 /// The file that is written for that. It is there for a moment.
 const WRITTEN: &str = ".hastmon-writes";
-/// The share of a stop in which a busy file system is tried again, in percent. The rest is for finding out who keeps it busy.
-const TRYING_PERCENT: u32 = 80;
-/// The time between two tries: a process that is about to end delays a failover by no more.
-const BETWEEN_TRIES: Duration = Duration::from_millis(100);
+/// The mount option that keeps a stop from signalling the users of the file system and from unmounting mounts inside it.
+const KEEP_USERS: &str = "x-hastmon.keep-users";
+/// Mount options with this prefix are for hastmon, and are not passed to `mount`.
+const OWN_OPTIONS: &str = "x-hastmon.";
+/// The time that `start` has to unmount a file system which the kernel has shut down. Nothing is written back, so users take most of it.
+const UNMOUNT_BEFORE_START: Duration = Duration::from_secs(10);
+/// The kernel sends no event when it shuts a file system down, so one that can be shut down is checked this often.
+#[cfg(target_os = "linux")]
+const SHUTDOWN_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// A device and the directory where it is mounted.
 #[derive(Clone, Debug)]
@@ -49,19 +59,44 @@ pub struct Filesystem {
     options: Option<String>,
     /// Each look writes to it.
     is_written: bool,
+    /// A stop leaves the users of the file system alone, and fails while there are any.
+    keeps_users: bool,
+    /// An option with our prefix that this version does not know.
+    unknown_option: Option<String>,
+    /// The name of this node.
+    node: String,
+    /// The directories of the file systems that come before this one in its resource.
+    earlier: Vec<PathBuf>,
 }
 
 impl Filesystem {
     /// `device` is what mount(8) takes: a block device, `UUID=...` or `LABEL=...`, an image file, an NFS export such as `host:/path`. `kind` is its
-    /// type, which `mount` finds out for disks; `options` are those of `mount -o`, and `x-hastmon.write`.
+    /// type, which `mount` finds out for disks; `options` are those of `mount -o`, `x-hastmon.write` and `x-hastmon.keep-users`.
     pub fn new(device: String, directory: PathBuf, kind: Option<String>, options: Option<String>) -> Self {
-        let is_written = options.as_ref().is_some_and(|options| has_option(options, &[WRITE_CHECK]));
-        // Not every `mount` knows what to do with it.
-        let others = |options: String| {
-            let others: Vec<&str> = options.split(',').filter(|option| option.trim() != WRITE_CHECK).collect();
-            (!others.is_empty()).then(|| others.join(","))
-        };
-        Self { device, directory, kind, options: options.and_then(others), is_written }
+        let all = options.iter().flat_map(|options| options.split(','));
+        let (own, others): (Vec<&str>, Vec<&str>) = all.partition(|option| option.trim().starts_with(OWN_OPTIONS));
+        let own: Vec<&str> = own.into_iter().map(str::trim).collect();
+        Self {
+            device,
+            directory,
+            kind,
+            // Not every `mount` ignores options that begin with `x-`.
+            options: (!others.is_empty()).then(|| others.join(",")),
+            is_written: own.contains(&WRITE_CHECK),
+            keeps_users: own.contains(&KEEP_USERS),
+            unknown_option: own
+                .iter()
+                .find(|option| ![WRITE_CHECK, KEEP_USERS].contains(option))
+                .map(ToString::to_string),
+            node: String::new(),
+            earlier: Vec::new(),
+        }
+    }
+
+    /// Names the node, and the directories of the file systems that come before this one in its resource.
+    #[must_use]
+    pub fn in_resource(self, node: &str, earlier: Vec<PathBuf>) -> Self {
+        Self { node: node.to_owned(), earlier, ..self }
     }
 
     fn has_option(&self, wanted: &[&str]) -> bool {
@@ -101,18 +136,72 @@ impl Filesystem {
         }
     }
 
-    /// What of it is here, as the kernel tells.
+    /// The state as far as the table of mounts shows it. Touches no disk, so a worker may call it.
     fn look(&self) -> State {
         let mounts = self.mounts();
         mounts.iter().for_each(|mounts| self.note(mounts, |mount| system::is_same(mount, &self.device)));
         match mounts {
             Ok(mounts) => match self.state(&mounts) {
-                State::Stopped => system::mounted_here(&self.device)
+                State::Stopped if !self.is_held_by_earlier_part() => system::mounted_here(&self.device)
                     .map_or(State::Stopped, |place| State::Unclear(format!("{} is still {place}", self.device))),
                 state => state,
             },
             Err(why) => State::Unclear(why),
         }
+    }
+
+    /// Whether an earlier part of the resource has the same device mounted. That part stops later, and waits for the device then.
+    fn is_held_by_earlier_part(&self) -> bool {
+        let holds = |directory: &PathBuf| {
+            let table = system::table().unwrap_or_default();
+            stack(&table, directory).iter().any(|mount| system::is_same(mount, &self.device))
+        };
+        self.earlier.iter().any(holds)
+    }
+
+    /// How this host still uses the file system after it has left its directory. `stop` and `status` both rest on this.
+    fn remaining_use(&self) -> Option<String> {
+        if let Some(command) = system::unfinished_command(&self.directory) {
+            let directory = self.directory.display();
+            return Some(format!(
+                "process {command} is still working on {directory}: the disk or the server is slow, see dmesg"
+            ));
+        }
+        if self.is_held_by_earlier_part() {
+            return None;
+        }
+        let noted = Note::of(&self.directory).read(&self.device);
+        system::still_used(&self.device, noted.as_ref()).map(|how| format!("{} is still {how}", self.device))
+    }
+
+    fn marker(&self) -> InUse {
+        InUse::of(&self.node, &self.directory)
+    }
+
+    fn mark_in_use(&self) {
+        self.marker().set();
+    }
+
+    fn mark_released(&self) {
+        Note::of(&self.directory).remove();
+        self.marker().clear();
+    }
+
+    /// The state of a file system that is not in the table of mounts. A node that has not used it leaves the device alone.
+    fn confirm_stopped(&self) -> State {
+        if !self.marker().may_be_set() {
+            return State::Stopped;
+        }
+        if let Some(why) = self.remaining_use() {
+            return State::Unclear(why);
+        }
+        self.mark_released();
+        State::Stopped
+    }
+
+    /// Whether our mount is the visible one, and the kernel has shut it down.
+    fn is_shut_down(&self, mounts: &[(Mount, bool)]) -> bool {
+        matches!(mounts.last(), Some((mount, true)) if system::is_shut_down(mount))
     }
 
     /// Whether the disk takes a write.
@@ -137,6 +226,10 @@ impl Filesystem {
     }
 
     fn mount(&self) -> Result<(), String> {
+        #[cfg(not(target_os = "linux"))]
+        if !self.has_option(&["ro"]) {
+            system::repair(&self.device, self.kind.as_deref())?;
+        }
         let mut mount = Command::new("mount");
         mount.env("PATH", PATH).env("LC_ALL", "C");
         if !self.has_option(&["ro"]) {
@@ -198,6 +291,9 @@ impl Filesystem {
 
 impl Part for Filesystem {
     fn check(&self) -> Result<(), String> {
+        if let Some(option) = &self.unknown_option {
+            return Err(format!("unknown option {option}: hastmon's own options are {WRITE_CHECK} and {KEEP_USERS}"));
+        }
         // What is mounted exists. A look at it could hang.
         if self.mounts()?.is_empty() {
             self.check_directory()?;
@@ -211,6 +307,11 @@ impl Part for Filesystem {
     }
 
     fn start(&self) -> Result<(), String> {
+        if self.is_shut_down(&self.mounts()?) {
+            // Only a new mount replays the journal and makes it usable again.
+            self.stop(UNMOUNT_BEFORE_START)?;
+        }
+        self.mark_in_use();
         let mounts = self.mounts()?;
         match (self.state(&mounts), mounts.last()) {
             (State::Runs | State::Troubled(_), _) => return Ok(()),
@@ -242,39 +343,30 @@ impl Part for Filesystem {
         true
     }
 
-    /// What somebody has mounted over ours goes with it, and what is below ours stays.
     fn stop(&self, within: Duration) -> Result<(), String> {
-        let start = now();
-        let trying = within * TRYING_PERCENT / 100;
-        loop {
-            let mounts = self.mounts()?;
-            let Some((top, _)) = mounts.last().filter(|_| mounts.iter().any(|(_, ours)| *ours)) else { break };
-            let left = trying.saturating_sub(now().saturating_sub(start));
-            match unmount(&top.directory, left) {
-                Ok(()) => {}
-                Err(Refusal::Busy) if left > BETWEEN_TRIES => pause(BETWEEN_TRIES),
-                Err(Refusal::Busy) => {
-                    return Err(format!("{} is busy: {}", self.directory.display(), system::keeps_busy(top)));
-                }
-                Err(Refusal::Other(why)) => {
-                    return Err(format!("{} cannot be unmounted: {why}", self.directory.display()));
-                }
-            }
-        }
-        // Another node must not have the disk yet. A container that is ending may let go of it a moment later.
-        while let Some(use_of_it) = system::still_used(&self.device) {
-            if now().saturating_sub(start) >= trying {
-                return Err(format!("{} is still {use_of_it}", self.device));
-            }
-            pause(BETWEEN_TRIES);
-        }
-        Note::of(&self.directory).remove();
-        Ok(())
+        let mut stop = Stop::planned(self, within);
+        stop.unmount()?;
+        stop.wait_for_release()
+    }
+
+    fn kill(&self, within: Duration) -> Result<(), String> {
+        let mut stop = Stop::immediate(self, within);
+        stop.unmount()?;
+        stop.wait_for_release()
     }
 
     /// Notes, too, which mount it has seen.
     fn status(&self) -> State {
+        let mounts = self.mounts().unwrap_or_default();
+        if mounts.iter().any(|(_, ours)| *ours) {
+            self.mark_in_use();
+        }
         match self.look() {
+            State::Stopped => self.confirm_stopped(),
+            _ if self.is_shut_down(&mounts) => State::Unclear(format!(
+                "the kernel has shut down the file system on {} after an error: see dmesg, and check the disk",
+                self.directory.display()
+            )),
             State::Runs if self.is_written => self.try_to_write(),
             state => state,
         }
@@ -286,29 +378,10 @@ impl Part for Filesystem {
         let filesystem = self.clone();
         let expected = if runs { State::Runs } else { State::Stopped };
         let holds = move |_: &OwnedFd| filesystem.look() == expected;
-        Watch { signs: vec![Sign::urgent(table.into(), holds)], enough_for: ENOUGH_FOR }
-    }
-}
-
-/// Why something is still mounted.
-enum Refusal {
-    Busy,
-    Other(String),
-}
-
-fn unmount(directory: &Path, within: Duration) -> Result<(), Refusal> {
-    let mut umount = Command::new("umount");
-    // In English: its words tell whether it is busy.
-    umount.env("PATH", PATH).env("LC_ALL", "C").arg("--").arg(directory);
-    // The last try gets as long as the others, or it could never succeed.
-    match run(&mut umount, Some(within.max(BETWEEN_TRIES))) {
-        Ok(ended) if ended.succeeded() => Ok(()),
-        Ok(ended) if ended.status.is_none() => Err(Refusal::Other(
-            "umount has not ended in time, because the disk or the server is slow or gone: see dmesg".to_owned(),
-        )),
-        Ok(ended) if ended.errors.to_lowercase().contains("busy") => Err(Refusal::Busy),
-        Ok(ended) => Err(Refusal::Other(ended.words())),
-        Err(error) => Err(Refusal::Other(format!("the program umount cannot be run: {error}"))),
+        let can_shut_down =
+            runs && self.mounts().unwrap_or_default().iter().any(|(mount, _)| system::can_shut_down(mount));
+        let enough_for = if can_shut_down { SHUTDOWN_CHECK_INTERVAL } else { ENOUGH_FOR };
+        Watch { signs: vec![Sign::urgent(table.into(), holds)], enough_for }
     }
 }
 

@@ -52,6 +52,26 @@ fn on(table: &[Mount], directory: &Path) -> Vec<Mount> {
     found
 }
 
+/// A mount and all mounts inside it, parents first.
+pub(super) fn subtree(table: &[Mount], top: &Mount) -> Vec<Mount> {
+    let (mut tree, mut next) = (vec![top.clone()], 0);
+    // The table may change while it is read, so a cycle is not ruled out.
+    while let Some(parent) = tree.get(next).map(|mount| mount.id).filter(|_| next < table.len()) {
+        tree.extend(table.iter().filter(|mount| mount.parent == parent && mount.id != parent).cloned());
+        next += 1;
+    }
+    tree
+}
+
+/// The mount of a tree to unmount first: one with nothing inside it that no other mount hides.
+pub(super) fn innermost<'a>(tree: &'a [Mount], top: &'a Mount) -> &'a Mount {
+    let child = |parent: &&'a Mount| {
+        let children = tree.iter().filter(|mount| mount.parent == parent.id && mount.id != parent.id);
+        children.min_by_key(|mount| mount.directory.as_os_str().len())
+    };
+    std::iter::successors(Some(top), child).take(tree.len()).last().unwrap_or(top)
+}
+
 /// A field of such a table or of fstab: blanks and backslashes in it are written as `\040`.
 pub(super) fn unescaped(field: &[u8]) -> OsString {
     let mut bytes = Vec::with_capacity(field.len());

@@ -1,0 +1,103 @@
+//! Finds the processes that use a file system on Linux, through /proc and without touching a disk.
+
+use std::fs;
+use std::os::fd::AsRawFd;
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use rustix::fs::{AtFlags, CWD, Mode, OFlags, StatxFlags, open, statx};
+use rustix::process::{Pid, getpid};
+
+use crate::proc;
+
+/// The ancestors of a process are followed this far. The bound only matters if process ids are reused during the walk.
+const MOST_ANCESTORS: usize = 64;
+
+/// Where a file is that a process holds.
+pub(super) struct HeldFile {
+    /// The id of the mount through which it was opened.
+    pub(super) mount: u64,
+    /// The numbers of its disk, unless the file system refuses to answer.
+    pub(super) disk: Option<(u32, u32)>,
+}
+
+impl HeldFile {
+    /// Follows a link such as /proc/1234/cwd.
+    fn behind(link: &Path) -> Option<Self> {
+        let found = statx(CWD, link, AtFlags::STATX_DONT_SYNC, StatxFlags::MNT_ID).ok();
+        let disk = found.map(|found| (found.stx_dev_major, found.stx_dev_minor));
+        let known = found.filter(|found| found.stx_mask & StatxFlags::MNT_ID.bits() != 0);
+        Some(Self { mount: known.map(|found| found.stx_mnt_id).or_else(|| mount_id(link))?, disk })
+    }
+}
+
+/// The mount id of a file for which statx(2) has none: before Linux 5.8, and on XFS that has been shut down.
+fn mount_id(link: &Path) -> Option<u64> {
+    let file = open(link, OFlags::PATH | OFlags::CLOEXEC, Mode::empty()).ok()?;
+    let info = fs::read_to_string(format!("/proc/self/fdinfo/{}", file.as_raw_fd())).ok()?;
+    info.lines().find_map(|line| line.strip_prefix("mnt_id:"))?.trim().parse().ok()
+}
+
+/// One matching file of a process: its working or root directory, its program, or an open or mapped file.
+fn held(process: &Path, matches: impl Fn(&HeldFile) -> bool) -> Option<PathBuf> {
+    let own = ["cwd", "root", "exe"].map(|name| process.join(name));
+    let files = ["fd", "map_files"].into_iter().filter_map(|name| fs::read_dir(process.join(name)).ok());
+    let mut all = own.into_iter().chain(files.flatten().flatten().map(|entry| entry.path()));
+    all.find(|link| HeldFile::behind(link).is_some_and(|file| matches(&file))).and_then(|link| fs::read_link(link).ok())
+}
+
+/// Names each process that holds a matching file, with one such file. It takes some 40 ms on a host with many processes.
+pub(super) fn describe(matches: impl Fn(&HeldFile) -> bool) -> Vec<String> {
+    let with_path =
+        |process: PathBuf| Some(format!("process {} has {}", name(&process), held(&process, &matches)?.display()));
+    processes().filter_map(with_path).collect()
+}
+
+/// The processes that hold a matching file, except process 1, hastmon's own processes and the ancestors of this one.
+pub(super) fn to_end(matches: impl Fn(&HeldFile) -> bool) -> Vec<(Pid, String)> {
+    let parent = |pid: &Pid| Pid::from_raw(proc::stat(pid).ok()??.parent);
+    let ancestors: Vec<Pid> = std::iter::successors(Some(getpid()), parent).take(MOST_ANCESTORS).collect();
+    let others = proc::all().into_iter().flatten().flatten().filter(|pid| !pid.is_init() && !ancestors.contains(pid));
+    let is_user = |pid: &Pid| {
+        let process = Path::new("/proc").join(pid.to_string());
+        held(&process, &matches).is_some() && !is_hastmon(&process)
+    };
+    others.filter(is_user).map(|pid| (pid, proc::name(pid))).collect()
+}
+
+/// Whether a process runs this program, or another version of it.
+fn is_hastmon(process: &Path) -> bool {
+    let program = |process: &Path| fs::metadata(process.join("exe")).ok().map(|file| (file.dev(), file.ino()));
+    fs::read_to_string(process.join("comm")).is_ok_and(|name| name.trim_end() == "hastmon")
+        || program(process).is_some_and(|other| Some(other) == program(Path::new("/proc/self")))
+}
+
+/// A `mount` or `umount` of this directory that has not returned. A killed one stays in the kernel until its write-back is done, which is the only
+/// trace of a network file system at that time.
+pub(super) fn unfinished_command(directory: &Path) -> Option<String> {
+    let namespace = |process: &Path| fs::read_link(process.join("ns/mnt")).ok();
+    let ours = namespace(Path::new("/proc/self"));
+    let works_on_it = |process: &PathBuf| {
+        let command = fs::read_to_string(process.join("comm")).unwrap_or_default();
+        // Helpers have names such as umount.nfs. FUSE servers keep the name of their mount helper, so those are left out.
+        if !matches!(command.trim_end().split_once('.'), Some(("umount", _)))
+            && !["mount\n", "umount\n"].contains(&&*command)
+        {
+            return false;
+        }
+        let line = fs::read(process.join("cmdline")).unwrap_or_default();
+        let mut words = line.split(|byte| *byte == 0).map(|word| Path::new(std::ffi::OsStr::from_bytes(word)));
+        words.any(|word| word == directory) && namespace(process) == ours
+    };
+    processes().find(works_on_it).map(|process| name(&process))
+}
+
+pub(super) fn processes() -> impl Iterator<Item = PathBuf> {
+    proc::all().into_iter().flatten().flatten().map(|process| Path::new("/proc").join(process.to_string()))
+}
+
+/// Number and name of a process: `1234 (nginx)`.
+pub(super) fn name(process: &Path) -> String {
+    proc::name(process.file_name().unwrap_or_default().display())
+}
