@@ -1,15 +1,16 @@
 //! The process that feeds the timer of the hardware which resets this host (`hardware_watchdog`). It needs nobody: it goes on when the main daemon
 //! is gone, and goes by what the workers promise ([`hastmon_core::hardware_watchdog`]). Whoever kills it has the host reset, unless another one takes its place.
 //!
-//! It hears the workers at a socket beside the pidfile. The next one takes socket and device over.
+//! It hears the workers at a socket beside the pidfile. The next one takes socket and device over. If the device cannot be stopped (`nowayout`),
+//! the feeder stays after hastmon has stopped.
 
 use std::fs::{self, File, Permissions};
 use std::io::{self, Write as _};
 use std::os::fd::{AsFd as _, BorrowedFd};
-use std::os::unix::fs::{FileTypeExt as _, PermissionsExt as _};
+use std::os::unix::fs::PermissionsExt as _;
 use std::os::unix::net::UnixDatagram;
 use std::path::{Path, PathBuf};
-use std::process::{Command, ExitCode};
+use std::process::ExitCode;
 use std::time::Duration;
 
 use hastmon_core::hardware_watchdog::{Feeder, Promise};
@@ -20,6 +21,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::file_name::beside;
 use crate::ipc::{BlockingChannel, end, take_stdin};
+use crate::os::watchdog::{self, Timeout};
 use crate::os::{clock, log, realtime, title};
 
 /// The title of this process, exactly, which nothing else has.
@@ -27,6 +29,10 @@ pub const TITLE: &str = "hastmon hardware watchdog";
 
 /// It is fed so often within its limit.
 const FED_WITHIN_LIMIT: u32 = 4;
+/// Watchdogs count in seconds, so a device with an unknown timeout waits at least this long.
+const SHORTEST_LIMIT: Duration = Duration::from_secs(1);
+/// The timeout of a device that cannot be stopped, once it guards nothing. A shutdown kills the feeder, and has this long to finish.
+const UNGUARDED_LIMIT: Duration = Duration::from_secs(60);
 /// It is told that the host will be reset when this part of the limit is left.
 const WARNED_WITHIN: u32 = 4;
 /// The one before gives the device away at once; for longer than this somebody else has it.
@@ -99,15 +105,39 @@ fn serve(daemon: &BlockingChannel) -> io::Result<()> {
         let feeder = Feeder::new(device.limit);
         Ok(Table { device, socket, feeder, fed: clock::now(), has_warned: false })
     });
-    match armed {
-        Ok(mut table) => {
-            daemon.send(&Armed::Ok(table.device.limit))?;
-            table.feed(daemon)?;
-            // One that stays does no harm: the next one takes its place.
-            let _ = fs::remove_file(&setup.socket);
-            table.device.disarm()
-        }
-        Err(error) => daemon.send(&Armed::Err(error.to_string())),
+    let mut table = match armed {
+        Ok(table) => table,
+        Err(error) => return daemon.send(&Armed::Err(error.to_string())),
+    };
+    // If the daemon is gone, `feed` finds that out. To exit here would reset the host.
+    let _ = daemon.send(&table.device.armed);
+    table.feed(daemon)?;
+    if watchdog::has_nowayout(&setup.device) {
+        return feed_until_replaced(table, &setup);
+    }
+    // One that stays does no harm: the next one takes its place.
+    let _ = fs::remove_file(&setup.socket);
+    table.device.disarm()
+}
+
+/// Feeds a device that cannot be stopped, unconditionally, until the next feeder takes it over or the host goes down.
+fn feed_until_replaced(table: Table, setup: &Setup) -> io::Result<()> {
+    let Table { mut device, socket, .. } = table;
+    ::log::warn!(
+        "{} cannot be stopped (nowayout): process {} stays to feed it, and killing that process resets this host",
+        setup.device.display(),
+        std::process::id()
+    );
+    log::flush();
+    device.give()?;
+    drop(device);
+    let device = Device::open(&Setup { limit: UNGUARDED_LIMIT, ..setup.clone() })?;
+    let mut table = Table { feeder: Feeder::new(device.limit), device, socket, fed: clock::now(), has_warned: false };
+    loop {
+        wait(&[table.socket.as_fd()], table.device.pause)?;
+        // Only a handover matters now, and that ends this process.
+        table.listen();
+        table.device.give()?;
     }
 }
 
@@ -128,9 +158,35 @@ struct Device {
     file: File,
     /// So long after it was fed last it resets the host.
     limit: Duration,
+    /// The time between two feedings.
+    pause: Duration,
+    /// The report for the daemon. It never names a timeout that was not read back.
+    armed: Armed,
 }
 
 impl Device {
+    fn new(file: File, setup: &Setup, timeout: Timeout) -> Self {
+        let path = setup.device.display();
+        let why = timeout.error.map_or(String::new(), |why| format!(" ({why})"));
+        // Nobody else can change the timeout while we have the device open.
+        let Some(limit) = watchdog::timeout(&setup.device).or(timeout.actual) else {
+            // Opening has started the timer, and the driver may not allow us to stop it.
+            let armed = Err(format!(
+                "the timeout of {path} can be neither set nor read{why}, so it may reset this host too late or never; it is still fed. \
+                 Check the device with wdctl"
+            ));
+            return Self { file, limit: setup.limit, pause: SHORTEST_LIMIT / FED_WITHIN_LIMIT, armed };
+        };
+        if limit > setup.limit {
+            ::log::warn!(
+                "{path} resets this host after {limit:?}, and not after {:?}{why}: one that stands still may run its resources beside \
+                 another node for the difference",
+                setup.limit
+            );
+        }
+        Self { file, limit, pause: limit / FED_WITHIN_LIMIT, armed: Ok(limit) }
+    }
+
     /// From here on it is armed.
     fn open(setup: &Setup) -> io::Result<Self> {
         let path = &setup.device;
@@ -140,22 +196,15 @@ impl Device {
             return Err(io::Error::other(format!("{} {why}", path.display())));
         }
         let began = clock::now();
+        let mut may_retry = true;
         loop {
             // The time limit can be set through the device alone, which nobody else may have open meanwhile.
-            let is_set = set_limit(path, setup.limit);
+            let timeout = watchdog::set_timeout(path, setup.limit);
             match File::options().append(true).open(path) {
+                // The previous feeder may have closed the device only after that attempt.
+                Ok(_) if timeout.error.is_some() && std::mem::take(&mut may_retry) => {}
                 Ok(file) => {
-                    let limit = limit_of(path).unwrap_or(setup.limit);
-                    if limit > setup.limit {
-                        let why = is_set.err().map_or(String::new(), |why| format!(" ({why})"));
-                        ::log::warn!(
-                            "{} resets this host after {limit:?}, and not after {:?}{why}: one that stands still may run its resources beside \
-                             another node for the difference",
-                            path.display(),
-                            setup.limit
-                        );
-                    }
-                    let mut device = Self { file, limit };
+                    let mut device = Self::new(file, setup, timeout);
                     device.give()?;
                     return Ok(device);
                 }
@@ -188,28 +237,6 @@ impl Device {
     }
 }
 
-/// Sets the time limit of a device that is not open, unless it has that already; why it could not. The device is not armed for that moment.
-fn set_limit(device: &Path, limit: Duration) -> Result<(), String> {
-    let is_device = fs::metadata(device).is_ok_and(|file| file.file_type().is_char_device());
-    if !is_device || limit_of(device) == Some(limit) {
-        return Ok(());
-    }
-    let seconds = limit.as_secs().to_string();
-    match Command::new("wdctl").args(["--settimeout", &seconds]).arg(device).output() {
-        Ok(output) if output.status.success() => Ok(()),
-        Ok(output) => Err(String::from_utf8_lossy(&output.stderr).trim().to_string()),
-        Err(error) => Err(format!("wdctl, of util-linux, sets it: {error}")),
-    }
-}
-
-/// What the kernel says of its time limit.
-fn limit_of(device: &Path) -> Option<Duration> {
-    let name = device.file_name()?.to_str()?;
-    let name = if name == "watchdog" { "watchdog0" } else { name };
-    let text = fs::read_to_string(format!("/sys/class/watchdog/{name}/timeout")).ok()?;
-    Some(Duration::from_secs(text.trim().parse().ok()?))
-}
-
 /// Waits until one of these has something, or for so long; says which have.
 fn wait(sources: &[BorrowedFd<'_>], longest: Duration) -> io::Result<Vec<bool>> {
     let mut sources: Vec<PollFd<'_>> = sources.iter().map(|source| PollFd::new(source, PollFlags::IN)).collect();
@@ -233,7 +260,7 @@ struct Table {
 impl Table {
     /// Feeds the device for as long as it may; comes back when that is over.
     fn feed(&mut self, daemon: &BlockingChannel) -> io::Result<()> {
-        let pause = self.device.limit / FED_WITHIN_LIMIT;
+        let pause = self.device.pause;
         let mut has_daemon = true;
         loop {
             let sources = [self.socket.as_fd(), daemon.as_fd()];

@@ -91,8 +91,8 @@ async fn feed(setup: &Setup, news: &mpsc::Sender<News>, starter: &Starter) -> io
     let (armed, _) = channel.receive::<Armed>().await?.ok_or(io::ErrorKind::UnexpectedEof)?;
     let is_armed = armed.is_ok();
     tell(news, Some(armed)).await;
-    process.wait().await?;
-    if !is_armed {
+    // A feeder that reports an unknown timeout still feeds the device, and has to be replaced at once if it is killed.
+    if process.wait().await?.success() && !is_armed {
         return Ok(TRY_AGAIN);
     }
     log::error!(

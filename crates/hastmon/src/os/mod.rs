@@ -22,3 +22,4 @@ pub mod service;
 pub mod sysexits;
 pub mod thread;
 pub mod title;
+pub(crate) mod watchdog;

@@ -1,11 +1,13 @@
 //! `hardware_watchdog`: a file stands for the device. What the hardware does is tried by packaging/watchdog.
 
 use std::fs;
+use std::io::Write as _;
 use std::path::PathBuf;
+use std::process::Command;
 
 use rustix::process::Signal;
 
-use crate::support::lab::Lab;
+use crate::support::lab::{Lab, hastmonctl};
 use crate::support::plan::Plan;
 use crate::support::process;
 use crate::support::time::{wait_for, wait_some};
@@ -97,4 +99,67 @@ fn a_reload_arms_it_and_lets_it_go() {
     assert_eq!(lab.ctl("a", &["reload"]).code, 0);
     wait_for("it is let go", || fed(&device).ends_with('V') && lab.res("a").says("hardware").is_empty());
     assert_eq!(lab.count("a", "start res"), 1);
+}
+
+/// A wrapper that runs `prepare` in a mount namespace with an empty /sys/class/watchdog. `None` without the right to mount.
+fn with_sysfs(prepare: &str) -> Option<Vec<String>> {
+    if !Command::new("unshare").args(["--mount", "true"]).status().is_ok_and(|status| status.success()) {
+        writeln!(std::io::stderr(), "NOT CHECKED: the settings of a hardware watchdog: this needs `unshare --mount`")
+            .unwrap();
+        return None;
+    }
+    let script = format!("set -e; mount -t tmpfs none /sys/class; mkdir /sys/class/watchdog; {prepare}; exec \"$@\"");
+    Some(["unshare", "--mount", "--propagation", "private", "sh", "-c", &script, "sh"].map(str::to_owned).into())
+}
+
+fn start_under(lab: &Lab, wrapper: &[String]) {
+    lab.start_under("a", &wrapper.iter().map(String::as_str).collect::<Vec<_>>());
+    lab.role("a", "secondary");
+}
+
+#[test]
+fn only_a_timeout_that_was_read_back_is_called_armed() {
+    for (wdctl, expected) in [
+        ("echo unsupported >&2; exit 1", "watchdog NOT ARMED: the timeout of "),
+        ("echo Timeout: 8 seconds", "watchdog armed: it resets this host when that stands still for 8s"),
+    ] {
+        let (lab, device) = with_device();
+        // A null device of our own, and a wdctl that only prints.
+        let Some(wrapper) = with_sysfs(&format!(
+            "mknod /sys/class/node c 1 3; mount --bind /sys/class/node {}; printf '#!/bin/sh\\n{wdctl}\\n' > /sys/class/wdctl; \
+             chmod +x /sys/class/wdctl; PATH=/sys/class:$PATH",
+            device.display()
+        )) else {
+            return;
+        };
+        start_under(&lab, &wrapper);
+        wait_for("there is a report", || !lab.res("a").says("hardware").is_empty());
+        let report = lab.res("a").says("hardware").to_string();
+        assert!(report.starts_with(expected), "{report}");
+    }
+}
+
+#[test]
+fn a_device_that_cannot_be_stopped_is_fed_after_hastmon_has_stopped() {
+    let (lab, device) = with_device();
+    let sysfs = "/sys/class/watchdog/device";
+    let Some(wrapper) = with_sysfs(&format!("mkdir {sysfs}; echo 1 > {sysfs}/nowayout; echo 1 > {sysfs}/timeout"))
+    else {
+        return;
+    };
+    let mut check = Command::new(&wrapper[0]);
+    check.args(&wrapper[1..]).args(["unshare", "--uts", "sh", "-c", "hostname a; exec \"$@\"", "sh"]);
+    let output = check.arg(hastmonctl()).arg("-c").arg(lab.config()).arg("check").output().unwrap();
+    let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+    assert!(text.contains("(nowayout)"), "{text}");
+    start_under(&lab, &wrapper);
+    wait_for("it is armed", || lab.res("a").says("hardware").starts_with("watchdog armed"));
+    let first = wait_some("it has a process", || lab.worker("a", FEEDER));
+    lab.stop("a");
+    is_fed(&device);
+    assert!(!fed(&device).contains('V') && lab.log_text("a").contains("stays to feed it"));
+    // The feeder of the next daemon takes its place.
+    start_under(&lab, &wrapper);
+    wait_for("the first feeder has gone", || !lab.everything("a").contains(&first));
+    is_fed(&device);
 }

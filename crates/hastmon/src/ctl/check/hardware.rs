@@ -4,9 +4,17 @@ use std::path::Path;
 use std::time::Duration;
 
 use super::Findings;
+use crate::feeder::TITLE;
+use crate::os::watchdog;
 
 /// `told`: what a daemon says that runs here. After how long the host is reset, when it is.
 pub(super) fn look(device: &str, told: Option<Result<Duration, String>>, found: &mut Findings) -> Option<Duration> {
+    if watchdog::has_nowayout(Path::new(device)) {
+        found.warning(format!(
+            "hardware_watchdog: {device} cannot be stopped once it is armed (nowayout): the process `{TITLE}` stays when hastmon stops, \
+             and killing it resets this host. To avoid that, load the driver with nowayout=0"
+        ));
+    }
     match told {
         Some(Ok(after)) => return Some(after),
         Some(Err(why)) => found.error(format!("hardware_watchdog: it is not armed: {why}")),
