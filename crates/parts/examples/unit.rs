@@ -1,4 +1,4 @@
-//! Does one thing with a unit, to try it on a host: `unit check|take_charge|start|stop|kill|status|release NAME [SECONDS]`; `kill` has milliseconds.
+//! Does one thing with a unit, to try it on a host: `unit check|doubt|take_charge|start|stop|kill|status|release NAME [SECONDS]`; `kill` has milliseconds.
 //! Exits with 0 when it is done or runs, with 1 when it has stopped, and with 2 and words otherwise.
 
 use std::env;
@@ -22,6 +22,7 @@ fn main() -> ExitCode {
     let unit = unit::new(name.to_owned(), "web".to_owned());
     let done = match action {
         "check" => unit.check(),
+        "doubt" => unit.doubt().map_or(Ok(()), Err),
         "take_charge" => unit.take_charge(),
         "start" => unit.start(),
         "stop" => unit.stop(Duration::from_secs(seconds)),
@@ -32,7 +33,7 @@ fn main() -> ExitCode {
             State::Stopped => return ExitCode::from(1),
             State::Unclear(why) => Err(why),
         },
-        _ => Err("unit check|take_charge|start|stop|kill|status|release NAME [SECONDS]".to_owned()),
+        _ => Err("unit check|doubt|take_charge|start|stop|kill|status|release NAME [SECONDS]".to_owned()),
     };
     done.map_or_else(
         |why| {

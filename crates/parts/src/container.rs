@@ -1,35 +1,37 @@
-//! Recognizes the clients of container engines. What they run is no child of theirs: it lives in a control group of the engine, and goes on when the
-//! client is killed.
+//! Reads the command lines of container clients such as `docker`. A container is not a child of its client: it runs in
+//! a control group of the engine, and keeps running when the client is killed.
 
-/// Clients with the same commands.
-const CLIENTS: [&str; 3] = ["docker", "podman", "nerdctl"];
-/// Commands of theirs that end when the container does.
-const BEGINNINGS: [&str; 3] = ["run", "start", "up"];
+#[cfg(target_os = "linux")]
+mod call;
 
-/// The client that a command line runs a container by, if that outlives it. A shell may stand before it.
+#[cfg(target_os = "linux")]
+pub(crate) use call::{Call, Kind, shell_script};
+
+/// Clients with the same subcommands.
+const CLIENTS: [&str; 5] = ["docker", "podman", "nerdctl", "docker-compose", "podman-compose"];
+/// Subcommands that start a container.
+const START_COMMANDS: [&str; 4] = ["run", "start", "up", "play"];
+/// Values of podman's `--cgroups` that leave the container in the control group of its client. `no-conmon` does not:
+/// it leaves only podman's monitor there.
+const CGROUPS_INSIDE: [&str; 2] = ["split", "disabled"];
+
+/// The client by which a command line starts a container that outlives it. The line may be a shell's.
 pub(crate) fn runs_by(line: &str) -> Option<&'static str> {
-    let mut words = line.split_whitespace().map(|word| word.trim_matches(['"', '\'']));
-    let client = words.find_map(client)?;
-    // podman can be told to leave it in the group of its client.
-    let is_inside = |word: &str| word.starts_with("--cgroups=") && word != "--cgroups=enabled";
-    let rest: Vec<&str> = words.collect();
-    (rest.iter().any(|word| BEGINNINGS.contains(word)) && !rest.iter().any(|word| is_inside(word))).then_some(client)
+    let (client, rest) = after_client(line)?;
+    (rest.iter().any(|word| START_COMMANDS.contains(word)) && !stays_inside(line)).then_some(client)
 }
 
-/// What ends a container at once, if that is what a command line does. `None`, too, where only a shell or systemd could tell what its words mean.
-#[cfg(target_os = "linux")]
-pub(crate) fn end(line: &str) -> Option<Vec<String>> {
-    let mut words: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
-    client(words.first()?)?;
-    if line.contains(['$', '"', '\'', '\\']) {
-        return None;
-    }
-    let has = |wanted: &str| words.iter().any(|word| word == wanted);
-    if has("stop") && !has("exec") {
-        // It would give the container ten seconds. The last of several counts.
-        words.extend(["-t", "0"].map(str::to_owned));
-    }
-    Some(words)
+/// Whether a command line keeps its container in the control group of the client.
+pub(crate) fn stays_inside(line: &str) -> bool {
+    let Some((_, rest)) = after_client(line) else { return false };
+    let mut options = rest.iter().flat_map(|word| word.splitn(2, '=')).skip_while(|word| *word != "--cgroups");
+    options.nth(1).is_some_and(|mode| CGROUPS_INSIDE.contains(&mode))
+}
+
+/// The first client in a command line, and the words after it.
+fn after_client(line: &str) -> Option<(&'static str, Vec<&str>)> {
+    let mut words = line.split_whitespace().map(|word| word.trim_matches(['"', '\'']));
+    Some((words.find_map(client)?, words.collect()))
 }
 
 fn client(word: &str) -> Option<&'static str> {
@@ -47,24 +49,16 @@ mod tests {
             ("/usr/bin/docker run --rm --name web nginx", Some("docker")),
             ("/bin/sh -c 'exec podman --log-level=info start -a web'", Some("podman")),
             ("/usr/bin/docker compose -f /srv/web.yml up", Some("docker")),
+            ("/usr/local/bin/docker-compose up -d", Some("docker-compose")),
+            ("/usr/bin/podman kube play /srv/web.yml", Some("podman")),
+            ("/usr/bin/podman run --cgroups=no-conmon -d web", Some("podman")),
             ("/usr/bin/podman run --cgroups=split web", None),
+            ("/usr/bin/podman run --cgroups disabled web", None),
             ("/usr/bin/gitlab-runner run --executor docker", None),
             ("/usr/sbin/dockerd", None),
             ("", None),
         ] {
             assert_eq!(runs_by(line), expected, "{line}");
         }
-    }
-
-    #[cfg(target_os = "linux")]
-    #[test]
-    fn a_container_is_given_no_time_when_it_is_to_end_at_once() {
-        let end = |line: &str| end(line).map(|words| words.join(" "));
-        assert_eq!(end("/usr/bin/docker stop -t 30 web").as_deref(), Some("/usr/bin/docker stop -t 30 web -t 0"));
-        assert_eq!(end("/usr/bin/docker rm -f web").as_deref(), Some("/usr/bin/docker rm -f web"));
-        let inside = "/usr/bin/docker exec web nginx -s stop";
-        assert_eq!(end(inside).as_deref(), Some(inside));
-        assert_eq!(end("/usr/bin/docker stop $NAME"), None);
-        assert_eq!(end("/usr/bin/pg_ctl stop"), None);
     }
 }

@@ -1,35 +1,99 @@
 //! What keeps everybody but hastmon from starting a unit: a drop-in that wants a file, and the file, which is there while hastmon lets the unit run.
 //! Both are gone after a boot.
+//!
+//! A service gets a second drop-in, because systemd 254 and later do not check conditions on an automatic restart. It
+//! is a file of its own, since a worker of an earlier release rewrites the first one whenever its text differs.
 
-use std::fs;
-use std::io::{self, ErrorKind};
+use std::fs::{self, OpenOptions};
+use std::io::{self, ErrorKind, Write as _};
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use crate::names::{directory_of, file_name};
 
 /// The last of a unit's drop-ins by name, so that none of an administrator's takes back what it says.
-const NAME: &str = "zz-hastmon.conf";
+pub(super) const NAME: &str = "zz-hastmon.conf";
+/// The second drop-in of a service.
+const SERVICE_NAME: &str = "zz-hastmon-restart.conf";
+/// The setting in the first drop-in that names the permission file.
+const CONDITION: &str = "ConditionPathExists=";
+/// The beginning of the name of a permission file.
+const PERMISSION: &str = "may-run-";
 
 /// The files of one resource and one unit.
 pub(super) struct Guard {
     /// Where systemd reads what is gone after a boot.
     units: PathBuf,
+    /// The directory of the resource.
+    directory: PathBuf,
     /// Exists while the unit may run.
     permission: PathBuf,
     /// Exists while something of a unit that was killed may still run outside of it.
-    debts: PathBuf,
+    pub(super) debts: PathBuf,
+    /// Names the daemon that has the unit in its configuration.
+    owner: PathBuf,
     resource: String,
+}
+
+/// All guarded units of the host, each with the path of its permission file.
+pub(super) fn all(run: &Path) -> Vec<(String, PathBuf)> {
+    let guarded = |entry: fs::DirEntry| {
+        let unit = entry.file_name().to_str()?.strip_suffix(".d")?.to_owned();
+        let text = fs::read_to_string(entry.path().join(NAME)).ok()?;
+        Some((unit, text.lines().find_map(|line| line.strip_prefix(CONDITION))?.replace("%%", "%").into()))
+    };
+    fs::read_dir(run.join("systemd/system")).into_iter().flatten().flatten().filter_map(guarded).collect()
+}
+
+/// Writes a file that only root can read: notes may hold the variables of a unit.
+pub(super) fn write_private(path: &Path, text: &str) -> Result<(), String> {
+    let directory = path.parent().map_or(Ok(()), fs::create_dir_all);
+    let file =
+        directory.and_then(|()| OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(path));
+    file.and_then(|mut file| file.write_all(text.as_bytes()))
+        .map_err(|error| format!("{} cannot be written: {error}", path.display()))
 }
 
 impl Guard {
     /// `run` is /run, where nothing outlives a boot.
     pub(super) fn new(run: &Path, resource: &str, unit: &str) -> Self {
+        Self::at(run, directory_of(run, resource), &file_name(unit), resource)
+    }
+
+    /// The files that belong to a permission file. The resource's name is unknown, so [`write`](Self::write) must not be used.
+    pub(super) fn of_permission(run: &Path, permission: &Path) -> Option<Self> {
+        let key = permission.file_name()?.to_str()?.strip_prefix(PERMISSION)?;
+        let directory = permission.parent().filter(|directory| directory.parent() == Some(&run.join("hastmon")))?;
+        Some(Self::at(run, directory.to_owned(), key, ""))
+    }
+
+    fn at(run: &Path, directory: PathBuf, key: &str, resource: &str) -> Self {
         Self {
             units: run.join("systemd/system"),
-            permission: directory_of(run, resource).join(format!("may-run-{}", file_name(unit))),
-            debts: directory_of(run, resource).join(format!("to-end-{}", file_name(unit))),
+            permission: directory.join(format!("{PERMISSION}{key}")),
+            debts: directory.join(format!("to-end-{key}")),
+            owner: directory.join(format!("owner-{key}")),
+            directory,
             resource: resource.to_owned(),
         }
+    }
+
+    pub(super) fn has_same_files(&self, other: &Self) -> bool {
+        self.permission == other.permission
+    }
+
+    /// Whether both are for the same configured unit, in whichever resource.
+    pub(super) fn has_same_unit(&self, other: &Self) -> bool {
+        self.permission.file_name() == other.permission.file_name()
+    }
+
+    /// Whether this is the configured unit.
+    pub(super) fn is_for(&self, unit: &str) -> bool {
+        self.permission.ends_with(format!("{PERMISSION}{}", file_name(unit)))
+    }
+
+    pub(super) fn is_of_resource(&self, run: &Path, resource: &str) -> bool {
+        self.directory == directory_of(run, resource)
     }
 
     /// The drop-in of a unit.
@@ -37,37 +101,63 @@ impl Guard {
         self.units.join(format!("{unit}.d")).join(NAME)
     }
 
-    /// Writes the drop-in of a unit, as a whole or not at all. Tells whether that has changed anything.
+    /// Writes the drop-in of a unit. Tells whether that has changed anything.
     pub(super) fn write(&self, unit: &str) -> Result<bool, String> {
-        let path = self.path(unit);
-        let text = self.text();
-        if fs::read_to_string(&path).is_ok_and(|now| now == text) {
-            return Ok(false);
-        }
-        // systemd reads no file of this name.
-        let beside = path.with_extension("new");
-        fs::create_dir_all(self.units.join(format!("{unit}.d")))
-            .and_then(|()| fs::write(&beside, text))
-            .and_then(|()| fs::rename(&beside, &path))
-            .map_err(|error| format!("{} cannot be written, so others may start {unit}: {error}", path.display()))?;
-        Ok(true)
+        replace(&self.path(unit), &self.text(), unit)
     }
 
-    /// Removes the drop-in of a unit.
+    /// The same for the second drop-in, if the unit is a service. `has_own_root`: hastmon's commands could not run in it.
+    pub(super) fn write_service_drop_in(&self, unit: &str, has_own_root: bool) -> Result<bool, String> {
+        if !unit.ends_with(".service") {
+            return Ok(false);
+        }
+        let text = if has_own_root {
+            "# Empty: the service has a root directory of its own.\n".into()
+        } else {
+            self.service_text(unit)
+        };
+        replace(&self.path(unit).with_file_name(SERVICE_NAME), &text, unit)
+    }
+
+    pub(super) fn lacks_service_drop_in(&self, unit: &str) -> bool {
+        unit.ends_with(".service") && !self.path(unit).with_file_name(SERVICE_NAME).exists()
+    }
+
+    /// Removes the drop-ins of a unit. The first one goes last: it is the one that [`all`] finds.
     pub(super) fn remove(&self, unit: &str) -> Result<(), String> {
-        let path = self.path(unit);
-        gone(fs::remove_file(&path)).map_err(|error| format!("{} cannot be removed: {error}", path.display()))?;
+        for path in [self.failure_path(unit), self.path(unit).with_file_name(SERVICE_NAME), self.path(unit)] {
+            gone(fs::remove_file(&path)).map_err(|error| format!("{} cannot be removed: {error}", path.display()))?;
+        }
         // Somebody else may have drop-ins there.
         let _ = fs::remove_dir(self.units.join(format!("{unit}.d")));
         Ok(())
     }
 
-    /// From now on the unit may be started, by systemd itself after a crash, too.
-    pub(super) fn permit(&self) -> Result<(), String> {
-        let directory = self.permission.parent().map_or(Ok(()), fs::create_dir_all);
-        directory.and_then(|()| fs::write(&self.permission, "")).map_err(|error| {
-            format!("{} cannot be written, and without it nothing is started: {error}", self.permission.display())
-        })
+    pub(super) fn owner(&self) -> Option<String> {
+        fs::read_to_string(&self.owner).ok()
+    }
+
+    pub(super) fn set_owner(&self, owner: &str) -> Result<(), String> {
+        if self.owner().as_deref() == Some(owner) { Ok(()) } else { write_private(&self.owner, owner) }
+    }
+
+    pub(super) fn remove_owner(&self) {
+        // A file that stays does no harm without a drop-in.
+        let _ = fs::remove_file(&self.owner);
+    }
+
+    /// The invocation ID and result of the last run of a service that has failed. systemd forgets both at a restart.
+    pub(super) fn last_failure(&self, unit: &str) -> Option<String> {
+        Some(fs::read_to_string(self.failure_path(unit)).ok()?.lines().next()?.to_owned())
+    }
+
+    fn failure_path(&self, unit: &str) -> PathBuf {
+        self.directory.join(format!("failed-{}", file_name(unit)))
+    }
+
+    /// From now on the unit may be started, by systemd itself after a crash, too. `lines`: its first notes.
+    pub(super) fn permit(&self, lines: &[String]) -> Result<(), String> {
+        write_private(&self.permission, &lines.join("\n")).map_err(|why| format!("nothing is started, because {why}"))
     }
 
     /// Whether hastmon lets the unit run, and has not stopped it since.
@@ -80,7 +170,12 @@ impl Guard {
         let text = lines.join("\n");
         // Without the notes systemd is asked. Whoever has taken the permission back has the last word.
         match fs::read_to_string(&self.permission) {
-            Ok(noted) => noted == text || fs::write(&self.permission, text).is_ok(),
+            Ok(noted) if noted == text => true,
+            // The file is never created here: the permission may have been withdrawn since it was read.
+            Ok(_) => {
+                let file = OpenOptions::new().write(true).truncate(true).open(&self.permission);
+                file.and_then(|mut file| file.write_all(text.as_bytes())).is_ok()
+            }
             Err(_) => false,
         }
     }
@@ -108,7 +203,7 @@ impl Guard {
     /// Notes what is still to be ended, which outlives the permission. Whoever cannot write here cannot take the permission back either, and says so.
     pub(super) fn owe(&self, lines: &[String]) {
         if !lines.is_empty() {
-            let _ = fs::write(&self.debts, lines.join("\n"));
+            let _ = write_private(&self.debts, &lines.join("\n"));
         }
     }
 
@@ -132,8 +227,7 @@ impl Guard {
 
     fn text(&self) -> String {
         let resource = self.resource.replace(char::is_control, "?");
-        // systemd takes a percent sign for the beginning of a variable.
-        let permission = self.permission.display().to_string().replace('%', "%%");
+        let permission = escaped(&self.permission);
         format!(
             "# hastmon alone starts and stops this unit, for its resource {resource}: \"hastmonctl status\" tells where it runs.\n\
              # It writes this file, which is gone after a boot. When hastmon no longer has the unit: remove the file, and \"systemctl daemon-reload\".\n\
@@ -141,11 +235,47 @@ impl Guard {
              # At a shutdown systemd waits until hastmon has stopped the unit.\n\
              Before=hastmon.service\n\
              # There while hastmon lets the unit run on this host.\n\
-             ConditionPathExists={permission}\n\
+             {CONDITION}{permission}\n\
              # How often it is started is for hastmon to decide.\n\
              StartLimitIntervalSec=0\n"
         )
     }
+
+    /// The condition holds only while the first drop-in names the same permission file. So removing or replacing that
+    /// drop-in, as an administrator or a worker of an earlier release does, is enough to lift it.
+    fn service_text(&self, unit: &str) -> String {
+        let [permission, units, failure] =
+            [&self.permission, &self.units, &self.failure_path(unit)].map(|path| escaped(path));
+        format!(
+            r#"# Written by hastmon. It does not restrict this service once {NAME} is removed.
+[Service]
+# systemd does not check ConditionPathExists= before an automatic restart.
+ExecCondition=+/bin/sh -c 'test -e "$$0" || ! command -p grep -qsxF "{CONDITION}$$0" "$$1"' {permission} {units}/%n.d/{NAME}
+# Lets hastmon tell a crash from a clean exit after systemd has restarted the service.
+ExecStopPost=-+/bin/sh -c 'test "$$SERVICE_RESULT" = success || echo "$$INVOCATION_ID $$SERVICE_RESULT" >"$$0"' {failure}
+"#
+        )
+    }
+}
+
+/// A path in a unit file, where a percent sign begins a specifier.
+fn escaped(path: &Path) -> String {
+    path.display().to_string().replace('%', "%%")
+}
+
+/// Writes a drop-in as a whole or not at all. Tells whether that has changed anything.
+fn replace(path: &Path, text: &str, unit: &str) -> Result<bool, String> {
+    if fs::read_to_string(path).is_ok_and(|now| now == text) {
+        return Ok(false);
+    }
+    // systemd reads no file of this name. The daemon and a worker may write the same drop-in at once.
+    let beside = path.with_extension(format!("new{}", std::process::id()));
+    let directory = path.parent().map_or(Ok(()), fs::create_dir_all);
+    directory
+        .and_then(|()| fs::write(&beside, text))
+        .and_then(|()| fs::rename(&beside, path))
+        .map_err(|error| format!("{} cannot be written, so others may start {unit}: {error}", path.display()))?;
+    Ok(true)
 }
 
 /// That there is nothing to remove is as good as removing it.
@@ -178,6 +308,23 @@ mod tests {
     }
 
     #[test]
+    fn a_restart_is_refused_only_while_the_first_drop_in_wants_a_missing_permission() {
+        let run = tempfile::tempdir().unwrap();
+        let guard = Guard::new(run.path(), "web", "nginx.service");
+        let text = guard.service_text("nginx.service").replace("$$", "$").replace("%n", "nginx.service");
+        let condition = text.lines().find_map(|line| line.strip_prefix("ExecCondition=+")).unwrap();
+        let may_restart = || std::process::Command::new("sh").args(["-c", condition]).status().unwrap().success();
+        assert!(may_restart(), "the first drop-in was removed");
+        guard.write("nginx.service").unwrap();
+        assert!(!may_restart());
+        guard.permit(&[]).unwrap();
+        assert!(may_restart());
+        guard.forbid().unwrap();
+        Guard::new(run.path(), "web2", "nginx.service").write("nginx.service").unwrap();
+        assert!(may_restart(), "an earlier release has moved the unit to another resource");
+    }
+
+    #[test]
     fn the_name_of_a_resource_adds_no_line_to_the_drop_in() {
         let guard = Guard::new(Path::new("/run"), "web\nExecStart=/bin/false", "nginx.service");
         assert!(guard.text().lines().all(|line| !line.starts_with("ExecStart")), "{}", guard.text());
@@ -189,7 +336,7 @@ mod tests {
         let guard = Guard::new(run.path(), "web", "nginx.service");
         guard.forbid().unwrap();
         for _ in 0..2 {
-            guard.permit().unwrap();
+            guard.permit(&[]).unwrap();
             assert!(guard.permission.exists());
         }
         for _ in 0..2 {

@@ -3,18 +3,24 @@
 
 use std::collections::BTreeMap;
 
-use crate::{State, container, control_group};
+use crate::{State, control_group};
 
 /// What systemd is asked for.
 pub(super) const PROPERTIES: &str = "Id,LoadState,LoadError,UnitFileState,ActiveState,SubState,Result,ExecMainStatus,MainPID,NRestarts,Restart,Type,RemainAfterExit,CanStart,\
     ControlGroup,DropInPaths,NeedDaemonReload,InvocationID,Wants,Requires,BindsTo,WantedBy,RequiredBy,ConsistsOf,Triggers,\
-    ExecStart,ExecStop";
+    ExecStart,ExecStop,ExecStopEx,ExecStopPost,Job,ActiveExitTimestampMonotonic,RootDirectory,RootImage,\
+    Names,FragmentPath,PartOf,Upholds,BoundBy,UpheldBy,TriggeredBy,StopWhenUnneeded,\
+    WorkingDirectory,Environment,EnvironmentFiles,User,Group,SupplementaryGroups";
 
 /// Before each line of a note that tells how often systemd has started a unit again.
 const RESTARTS: &str = "restarts ";
 
-/// Before each line of a note that has what ends a container of the unit.
-const END: &str = "end ";
+/// Not a property of systemd: set on a unit that systemd is restarting.
+const RESTARTING: &str = "Restarting";
+
+/// Precedes and follows the command line in a property such as `ExecStart`.
+const COMMAND_BEGIN: &str = "argv[]=";
+const COMMAND_END: &str = " ; ignore_errors=";
 
 /// Started at each boot, or by what is.
 const BOOT_TARGETS: [&str; 10] = [
@@ -53,6 +59,20 @@ impl Shown {
         self.0.get(property).map_or("", String::as_str)
     }
 
+    /// Sets a property, unless the value is empty.
+    pub(super) fn set(&mut self, property: &str, value: &str) {
+        if !value.is_empty() {
+            self.0.insert(property.to_owned(), value.to_owned());
+        }
+    }
+
+    /// The properties as [`parse`](Self::parse) reads them, `Id` first.
+    pub(super) fn lines(&self) -> impl Iterator<Item = String> {
+        let others = self.0.iter().filter(|(property, _)| *property != "Id");
+        std::iter::once(format!("Id={}", self.id()))
+            .chain(others.map(|(property, value)| format!("{property}={value}")))
+    }
+
     /// The name that systemd has for it, whatever alias was asked for.
     pub(super) fn id(&self) -> &str {
         self.get("Id")
@@ -61,11 +81,6 @@ impl Shown {
     /// The values of properties that are lists, of names or paths.
     pub(super) fn values(&self, properties: &[&str]) -> impl Iterator<Item = String> {
         properties.iter().flat_map(|property| unquoted(self.get(property)))
-    }
-
-    /// Names of units that start this one when they are started.
-    pub(super) fn wanted_by(&self) -> impl Iterator<Item = String> {
-        self.values(&["WantedBy", "RequiredBy"])
     }
 
     /// Names of units that it starts when there is work for them.
@@ -78,15 +93,19 @@ impl Shown {
         self.values(&["Wants", "Requires", "BindsTo"]).any(|name| name == other.id())
     }
 
-    /// A target of the boot starts it.
-    fn is_of_boot(&self) -> bool {
-        self.wanted_by().any(|name| BOOT_TARGETS.contains(&&*name))
+    /// A target of the boot starts it, or it is the default target.
+    pub(super) fn is_of_boot(&self) -> bool {
+        self.values(&["WantedBy", "RequiredBy", "UpheldBy", "Names"]).any(|name| BOOT_TARGETS.contains(&&*name))
     }
 
-    /// Each boot starts it, as far as can be told without a look at those that want it. `enabled-runtime` says only that something wants it: so are the
-    /// clusters of Debian's postgresql.service, whether that is enabled or not.
-    pub(super) fn is_started_at_boot(&self) -> bool {
-        self.get("UnitFileState") == "enabled" || self.is_of_boot()
+    /// Its commands run in another root directory, where neither a shell nor hastmon's files need exist.
+    pub(super) fn has_own_root(&self) -> bool {
+        !self.get("RootDirectory").is_empty() || !self.get("RootImage").is_empty()
+    }
+
+    /// Its effect lasts without a process, so only its stop command can undo it: a mount, or a service that has exited.
+    pub(super) fn needs_stop_command(&self) -> bool {
+        matches!(self.get("SubState"), "exited" | "mounted")
     }
 
     /// Does its work and ends: it is never seen to run.
@@ -100,19 +119,40 @@ impl Shown {
     }
 
     /// The command lines of such a property, as far as they can be told: `{ path=/bin/a ; argv[]=/bin/a -b c ; ignore_errors=no ; ... }`.
-    fn commands(&self, property: &str) -> impl Iterator<Item = &str> {
-        self.get(property).split("argv[]=").skip(1).filter_map(|rest| rest.split(" ; ").next())
+    pub(super) fn commands(&self, property: &str) -> impl Iterator<Item = &str> {
+        self.get(property).split(COMMAND_BEGIN).skip(1).filter_map(|rest| Some(rest.split_once(COMMAND_END)?.0))
     }
 
-    /// The client that it runs a container by, which nothing ends when the client is killed.
-    pub(super) fn leaves_container_of(&self) -> Option<&'static str> {
-        let client = self.commands("ExecStart").find_map(container::runs_by)?;
-        self.commands("ExecStop").all(|line| container::end(line).is_none()).then_some(client)
+    /// The command lines with the prefix `+` or `!`, of a property such as `ExecStopEx`.
+    pub(super) fn privileged_commands(&self, property: &str) -> impl Iterator<Item = &str> {
+        let all = self.get(property).split(COMMAND_BEGIN).filter_map(|rest| rest.split_once(" ; flags="));
+        all.filter(|(_, flags)| flags.contains("privileged") || flags.contains("no-setuid")).map(|(line, _)| line)
+    }
+
+    /// Sets a property so that [`commands`](Self::commands) returns these lines.
+    pub(super) fn set_commands<'a>(&mut self, property: &str, lines: impl Iterator<Item = &'a str>) {
+        self.set(property, &lines.flat_map(|line| [COMMAND_BEGIN, line, COMMAND_END]).collect::<String>());
     }
 
     /// How often systemd has started it again after an end that nobody has asked for; the count begins anew with each `systemctl start`.
     fn restarts(&self) -> String {
         format!("{RESTARTS}{} {}", self.id(), self.get("NRestarts"))
+    }
+
+    /// Whether systemd has started it again since these notes were written. `systemctl restart` sets the count to 0.
+    pub(super) fn was_restarted_since(&self, noted: &[String]) -> bool {
+        let (now, name) = (self.restarts(), format!("{RESTARTS}{} ", self.id()));
+        noted.iter().any(|before| before.starts_with(&name) && *before != now)
+            && !matches!(self.get("NRestarts"), "" | "0")
+    }
+
+    /// Makes it count as running until it is read again.
+    pub(super) fn mark_restarting(&mut self) {
+        self.set(RESTARTING, "yes");
+    }
+
+    pub(super) fn is_active(&self) -> bool {
+        matches!(self.get("ActiveState"), "active" | "reloading" | "refreshing")
     }
 
     /// Whether it is meant to end now and then, and to be started again by systemd, as workers are that begin afresh after a while.
@@ -124,7 +164,11 @@ impl Shown {
     pub(super) fn state(&self) -> State {
         let id = self.id();
         match self.get("ActiveState") {
-            "active" | "reloading" | "refreshing" => State::Runs,
+            _ if self.is_active() || !self.get(RESTARTING).is_empty() => State::Runs,
+            // The job may start it at any moment.
+            "inactive" | "failed" if !self.get("Job").is_empty() => {
+                State::Unclear(format!("{id} does not run, but systemd has a job queued for it"))
+            }
             "inactive" | "failed" => match control_group::any_of(self.get("ControlGroup")) {
                 Ok(None) => State::Stopped,
                 Ok(Some(process)) => State::Unclear(format!("{id} has ended, but its process {process} still runs")),
@@ -150,16 +194,6 @@ impl Shown {
             (result, status) => format!("Result={result}, status {status}"),
         }
     }
-}
-
-/// What ends the containers of units, as noted.
-pub(super) fn ends_of_containers(noted: &[String]) -> Vec<Vec<String>> {
-    noted.iter().filter_map(|line| container::end(line.strip_prefix(END)?)).collect()
-}
-
-/// Of what is noted, what tells how to end containers.
-pub(super) fn of_containers(noted: Vec<String>) -> Vec<String> {
-    noted.into_iter().filter(|line| line.starts_with(END)).collect()
 }
 
 /// The values of a list. `systemctl` quotes for a shell what has a character that is special to one, such as the backslash of an escaped name.
@@ -192,6 +226,11 @@ impl Family {
         std::iter::once(&self.unit).chain(&self.members)
     }
 
+    /// The same, to change them.
+    pub(super) fn all_mut(&mut self) -> impl Iterator<Item = &mut Shown> {
+        std::iter::once(&mut self.unit).chain(&mut self.members)
+    }
+
     /// Names of units that are part of these, and not yet among them.
     pub(super) fn missing(&self) -> Vec<String> {
         let mut missing: Vec<String> =
@@ -216,11 +255,13 @@ impl Family {
     }
 
     /// The control groups of all that runs; none when something of it is more than its processes: a mount or a socket has a group, too, and works
-    /// while that is empty.
+    /// while that is empty. None either when only systemd can keep it from coming back: it has a job, or no drop-in
+    /// can refuse its restart.
     fn groups(&self) -> Vec<&str> {
         fn group(unit: &Shown) -> &str {
             let is_its_processes = unit.id().ends_with(".service") || unit.id().ends_with(".scope");
-            if is_its_processes { unit.get("ControlGroup") } else { "" }
+            let may_come_back = !unit.is_active() || (unit.has_own_root() && unit.get("Restart") != "no");
+            if is_its_processes && !unit.needs_stop_command() && !may_come_back { unit.get("ControlGroup") } else { "" }
         }
         let groups: Vec<&str> = self.all().filter(|unit| unit.state() != State::Stopped).map(group).collect();
         if groups.iter().any(|group| group.is_empty()) { Vec::new() } else { groups }
@@ -234,21 +275,17 @@ impl Family {
     /// What is to be known of it without asking systemd, in lines: by what its end is seen, and that it has ended in between.
     pub(super) fn notes(&self) -> Vec<String> {
         let seen = self.groups().into_iter().chain(self.main_processes()).map(str::to_owned);
-        let with_container =
-            self.all().filter(|unit| unit.commands("ExecStart").any(|line| container::runs_by(line).is_some()));
-        let ends =
-            with_container.flat_map(|unit| unit.commands("ExecStop")).filter(|line| container::end(line).is_some());
-        seen.chain(self.all().map(Shown::restarts)).chain(ends.map(|line| format!("{END}{line}"))).collect()
+        seen.chain(self.all().map(Shown::restarts)).collect()
     }
 
-    /// One that has ended by itself since that was noted, and runs again, because systemd has started it.
-    pub(super) fn restarted(&self, noted: &[String]) -> Option<&Shown> {
-        let is_restarted = |unit: &&Shown| {
-            let (now, name) = (unit.restarts(), format!("{RESTARTS}{} ", unit.id()));
-            let is_other = noted.iter().any(|before| before.starts_with(&name) && *before != now);
-            is_other && !matches!(unit.get("NRestarts"), "" | "0")
-        };
-        self.all().find(is_restarted)
+    /// The units that were seen when these notes were written.
+    pub(super) fn noted_units(noted: &[String]) -> impl Iterator<Item = &str> {
+        noted.iter().filter_map(|line| line.strip_prefix(RESTARTS)?.split(' ').next())
+    }
+
+    /// Whether these notes were written while it ran.
+    pub(super) fn was_seen_running(noted: &[String]) -> bool {
+        Self::noted_units(noted).next().is_some()
     }
 
     /// What has to be started for it to work, and does not run.
@@ -355,17 +392,21 @@ Wants=
         };
         assert_eq!(again("success").state(), State::Runs, "a worker that begins afresh");
         assert!(why(again("exit-code").state()).contains("has ended (Result=exit-code)"));
+        assert!(why(family("Id=a.service\nActiveState=inactive\nJob=7\n").state()).contains("has a job queued"));
         assert_eq!(why(state("", "")), "a.service is  ()");
     }
 
     #[test]
     fn a_restart_by_systemd_is_told_from_one_by_an_administrator() {
         let with = |count: &str| family(&format!("Id=a.service\nNRestarts={count}\n"));
-        let is_restarted = |before: &str, now: &str| with(now).restarted(&with(before).notes()).is_some();
+        let is_restarted = |before: &str, now: &str| with(now).unit.was_restarted_since(&with(before).notes());
         assert!(is_restarted("0", "1") && is_restarted("3", "4"));
         assert!(is_restarted("3", "1"), "by an administrator, and then by systemd");
         assert!(!is_restarted("3", "3") && !is_restarted("3", "0") && !is_restarted("", ""));
-        assert!(with("7").restarted(&["/system.slice/a.service".to_owned()]).is_none(), "nobody has counted before");
+        assert!(
+            !with("7").unit.was_restarted_since(&["/system.slice/a.service".to_owned()]),
+            "nobody has counted before"
+        );
     }
 
     #[test]

@@ -19,7 +19,7 @@ pub(super) struct Rc {
 }
 
 impl Rc {
-    pub(super) fn new(name: String, _resource: String) -> Self {
+    pub(super) fn new(name: String, _resource: String, _siblings: Vec<String>) -> Self {
         Self { name, path: search_path() }
     }
 }
@@ -146,7 +146,7 @@ case $* in
 esac"#;
 
     fn service(programs: &Programs, name: &str) -> Rc {
-        Rc { path: programs.path(), ..Rc::new(name.to_owned(), "web".to_owned()) }
+        Rc { path: programs.path(), ..Rc::new(name.to_owned(), "web".to_owned(), Vec::new()) }
     }
 
     #[test]

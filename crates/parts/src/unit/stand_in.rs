@@ -57,6 +57,12 @@ impl Programs {
     }
 }
 
+/// A mock `docker`.
+#[cfg(target_os = "linux")]
+pub(super) fn engine() -> Programs {
+    Programs::new("docker", include_str!("mock_engine.sh"))
+}
+
 /// The words of a state that is unclear.
 pub(super) fn why(state: State) -> String {
     let State::Unclear(why) = state else { panic!("{state:?}") };

@@ -3,6 +3,9 @@
 //! At a shutdown systemd waits with the unit until hastmon has ended, and hastmon stops it before it ends. So nothing here may wait for systemd's
 //! own order: `--job-mode=ignore-dependencies`.
 
+mod restarts;
+mod upkeep;
+
 use std::ffi::OsString;
 use std::fs::{self, File};
 use std::os::fd::OwnedFd;
@@ -14,8 +17,10 @@ use rustix::fs::{FlockOperation, flock};
 use rustix::process::{Pid, PidfdFlags, pidfd_open};
 
 use super::command::{Said, moments, now, pause, run, search_path};
+use super::containers::{self, Containers, Ending};
+use super::dependencies::{self, BootChain};
 use super::drop_in::Guard;
-use super::family::{Family, PROPERTIES, Shown, ends_of_containers, of_containers};
+use super::family::{Family, PROPERTIES, Shown};
 use crate::watch::{ENOUGH_FOR, Sign, Watch};
 use crate::{Part, State, control_group};
 
@@ -33,9 +38,10 @@ const DEEPEST: usize = 8;
 const LONGEST_NAME: usize = 255;
 /// A program that cannot work ends within this time: systemd has taken it for started before.
 const FIRST_STEPS: Duration = Duration::from_millis(100);
-/// What engines say of a container that is to end, and has: with its client, or by an earlier try.
-const HAS_ENDED: [&str; 4] =
-    ["no such container", "no container with name", "is not running", "can only kill running containers"];
+/// The time that an engine has to say whether a container runs, outside of a stop. It is half the default `status_timeout`.
+const ENGINE_TIME: Duration = Duration::from_secs(5);
+/// Queues a stop without waiting for it.
+const STOP_LATER: [&str; 3] = ["stop", "--no-block", "--job-mode=ignore-dependencies"];
 /// How often it is killed: what systemd runs after the end of a service may hang, too.
 const KILLS: u32 = 3;
 /// How often is looked whether it has ended. A look takes systemd and `systemctl` about 10 ms.
@@ -44,8 +50,6 @@ const LOOK_EVERY: Duration = Duration::from_millis(50);
 const BETWEEN_KILLS: Duration = Duration::from_millis(2);
 /// A large journal may be slow, and what went wrong is to be told in time.
 const JOURNAL_TIME: Duration = Duration::from_secs(1);
-/// What systemd writes of a restart: how the run before has ended, that it starts the unit again, that it is stopped, and that it is started.
-const LINES_OF_RESTART: &str = "4";
 /// As many last lines of a program as fit into a message.
 const JOURNAL_LINES: &str = "3";
 
@@ -54,6 +58,8 @@ pub(super) struct Systemd {
     /// As the configuration has it.
     name: String,
     resource: String,
+    /// All units of the resource, as the configuration has them.
+    siblings: Vec<String>,
     /// Where `systemctl` is looked for.
     path: OsString,
     /// /run.
@@ -61,8 +67,8 @@ pub(super) struct Systemd {
 }
 
 impl Systemd {
-    pub(super) fn new(name: String, resource: String) -> Self {
-        Self { name, resource, path: search_path(), run: PathBuf::from("/run") }
+    pub(super) fn new(name: String, resource: String, siblings: Vec<String>) -> Self {
+        Self { name, resource, siblings, path: search_path(), run: PathBuf::from("/run") }
     }
 }
 
@@ -100,37 +106,63 @@ impl Part for Systemd {
                 "each boot starts {unit}, so it may run on two hosts ({why}): systemctl disable {runtime}{now}{unit}"
             ));
         }
-        if let Some(starter) = self.starter_at_boot(unit)? {
-            let is_enabled = starter.get("UnitFileState") == "enabled";
-            let starter = starter.id();
-            let cure = if is_enabled { starter.to_owned() } else { format!("--runtime {id}") };
-            return Err(format!(
-                "each boot starts {starter}, and that starts {id}, so it may run on two hosts: systemctl disable {cure}"
-            ));
-        }
-        Ok(())
+        let chain = dependencies::boot_chain(&family.all().collect::<Vec<_>>(), &|names| self.show(names, None))?;
+        let Some(BootChain { started, starter, enabled }) = chain else { return Ok(()) };
+        let cure = match enabled {
+            Some(enabled) => format!("systemctl disable {enabled}"),
+            None if unit.get("UnitFileState") == "enabled-runtime" => format!("systemctl disable --runtime {id}"),
+            None => {
+                format!("remove that dependency; \"systemctl list-dependencies --reverse --all {started}\" shows it")
+            }
+        };
+        Err(format!("each boot starts {starter}, and that starts {started}, so it may run on two hosts: {cure}"))
     }
 
     fn doubt(&self) -> Option<String> {
         let family = self.look().ok()?;
-        let (unit, client) = family.all().find_map(|unit| Some((unit.id(), unit.leaves_container_of()?)))?;
-        Some(format!(
-            "{client} runs the container apart from {unit}, so it goes on when that is killed, and may run on two nodes: \"systemctl edit {unit}\", and \
-             add ExecStop=/usr/bin/{client} stop NAME to its [Service] section"
-        ))
+        let id = family.unit.id();
+        let without_stop = family.all().find_map(|unit| Some((unit.id(), containers::lacks_stop_command(unit)?)));
+        let container = without_stop.map(|(unit, client)| {
+            format!(
+                "{client} runs the container apart from {unit}, so it goes on when that is killed, and may run on two nodes: \"systemctl edit {unit}\", and \
+                 add ExecStop=/usr/bin/{client} stop NAME to its [Service] section"
+            )
+        });
+        let siblings: Vec<String> = self.siblings.iter().filter_map(|name| full_name(name).ok()).collect();
+        let left = dependencies::left_running(&family, &siblings, &|names| self.show(names, None));
+        let left = match left {
+            Ok(left) if left.is_empty() => None,
+            Ok(left) => {
+                let left = left.join(", ");
+                Some(format!(
+                    "{id} starts {left} and does not stop it, so that runs on two nodes after a switchover: give it a `unit` line before \
+                     this one, or enable it if it is meant to run on every node"
+                ))
+            }
+            Err(why) => Some(format!("cannot check the dependencies of {id}: {why}")),
+        };
+        container.into_iter().chain(left).reduce(|first, second| format!("{first}; {second}"))
     }
 
     fn take_charge(&self) -> Result<(), String> {
         let family = self.guarded()?;
-        // Of a start that was cut short. What is on its way needs its permission.
-        if family.state() == State::Stopped { self.guard()?.forbid() } else { Ok(()) }
+        // What is on its way needs its permission.
+        if family.state() != State::Stopped {
+            return Ok(());
+        }
+        // The permission is that of a start that was cut short, or of a unit that has died. Its notes go with it.
+        let guard = self.guard()?;
+        if self.verify_containers_gone(&guard, &family).is_err() {
+            guard.owe(&recorded_containers(&guard).lines());
+        }
+        guard.forbid()
     }
 
     fn release(&self) -> Result<(), String> {
         let guard = self.guard()?;
         let family = self.look()?;
         family.all().try_for_each(|unit| guard.remove(unit.id()))?;
-        self.reload(|family| family.all().all(|unit| !has_drop_in(unit, &guard)))?;
+        self.reload(|family| family.all().all(|unit| !has_loaded_drop_in(unit, &guard)))?;
         guard.forbid()
     }
 
@@ -150,9 +182,10 @@ impl Part for Systemd {
         let family = self.guarded()?;
         self.is_loaded(&family.unit)?;
         let guard = self.guard()?;
-        guard.permit()?;
+        // A start that fails or is cut short may leave a container.
+        guard.permit(&Containers::of(&family).lines())?;
         if family.state() == State::Runs {
-            guard.note_run(&family.notes());
+            guard.note_run(&notes(&family, &guard));
             return Ok(());
         }
         let lacking = family.lacking();
@@ -164,7 +197,7 @@ impl Part for Systemd {
         let family = self.look()?;
         match family.state() {
             State::Runs | State::Troubled(_) => {
-                guard.note_run(&family.notes());
+                guard.note_run(&notes(&family, &guard));
                 Ok(())
             }
             State::Stopped => Err(self.why_not_started(&family, &said, None)),
@@ -175,11 +208,13 @@ impl Part for Systemd {
     fn stop(&self, within: Duration) -> Result<(), String> {
         let [orderly, end, last_look] = moments(within);
         let guard = self.guard()?;
-        let owed = guard.owed();
-        let containers = self.containers(&guard);
+        let has_failed_before = !guard.owed().is_empty();
+        let containers = recorded_containers(&guard);
+        guard.owe(&containers.lines());
         // First of all, so that nothing brings it back. What runs is stopped even when this fails.
         let forbidden = guard.forbid();
         let family = self.look_until(Some(last_look))?;
+        let containers = with_containers_of(&family, containers, &guard);
         let names: Vec<&str> = family.all().map(Shown::id).collect();
         let mut state = family.state();
         if state != State::Stopped {
@@ -194,59 +229,71 @@ impl Part for Systemd {
         }
         let is_forced = state != State::Stopped;
         let ended = self.end_by_force(&names, state, [end, last_look]);
-        let to_end = if is_forced { containers } else { owed };
-        ended.and(self.end_containers(&guard, &to_end, last_look)).and(forbidden)
+        let ending = if is_forced || has_failed_before || containers.is_empty() {
+            Ending::Killed
+        } else {
+            self.look_until(Some(last_look)).map_or(Ending::Killed, |family| ending_of(&family))
+        };
+        ended.and(self.end_containers(&guard, &containers, ending, last_look)).and(forbidden)
     }
 
-    /// Asks nobody: neither the service nor what its files want done at its end, nor systemd, which may be busy for seconds. But a container has to be
-    /// ended by its engine.
+    /// Kills the noted control groups and containers without systemd, which may be busy for seconds. Only a unit that
+    /// is more than its processes depends on systemd.
     fn kill(&self, within: Duration) -> Result<(), String> {
-        let [_, end, last_look] = moments(within);
+        let moments @ [_, end, _] = moments(within);
         let guard = self.guard()?;
-        let containers = self.containers(&guard);
-        let groups = guard.groups();
+        let mut containers = recorded_containers(&guard);
+        guard.owe(&containers.lines());
+        let (groups, noted) = (guard.groups(), guard.notes());
         let forbidden = guard.forbid();
-        if !groups.is_empty() && ends(&groups, end) {
-            return self.end_containers(&guard, &containers, end).and(forbidden);
+        if groups.is_empty() || !ends(&groups, end) {
+            return self.kill_through_systemd(&guard, containers, moments).and(forbidden);
         }
-        let family = self.look_until(Some(last_look))?;
-        let names: Vec<&str> = family.all().map(Shown::id).collect();
-        let mut state = family.state();
-        if state != State::Stopped {
-            self.signal("KILL", &names, end);
-            // systemd would wait with a service that it restarts, and a socket has no process.
-            let _ = self.systemctl(&["stop", "--no-block", "--job-mode=ignore-dependencies"], &names, Some(end));
-            state = self.state_until(now(), last_look);
+        if containers.is_incomplete()
+            && let Ok(family) = self.look_until(Some(halfway_to(end)))
+        {
+            containers = with_containers_of(&family, containers, &guard);
         }
-        let containers = self.end_containers(&guard, &containers, end);
-        self.end_by_force(&names, state, [end, last_look]).and(containers).and(forbidden)
+        let ended = self.end_containers(&guard, &containers, Ending::Killed, end);
+        // The drop-in refuses an automatic restart, but until RestartSec= is over the unit would not show as stopped.
+        let (names, until) = (Family::noted_units(&noted).collect::<Vec<_>>(), halfway_to(end));
+        if self.systemctl(&STOP_LATER, &names, Some(until)).is_ok_and(|said| said.status.success()) {
+            self.state_until(until, until);
+        }
+        let killed = if ends(&groups, end) {
+            Ok(())
+        } else {
+            Err(format!("{} has processes again, though it was killed", self.name))
+        };
+        ended.and(killed).and(forbidden)
     }
 
     /// Notes, too, by what its end is seen. One that systemd has started anew since the last look has ended by itself, and that is said once: it
     /// would look well to who comes now and then, however often it ends.
     fn status(&self) -> State {
-        let family = match self.look() {
-            Ok(family) => family,
+        let (family, guard) = match self.guard().and_then(|guard| Ok((self.look_through_restarts(&guard)?, guard))) {
+            Ok(both) => both,
             Err(why) => return State::Unclear(why),
         };
-        let (state, guard) = (family.state(), self.guard());
-        if let (State::Stopped, Ok(guard)) = (&state, &guard)
-            && !guard.owed().is_empty()
-        {
-            return State::Unclear(format!("the container of {} may still run", self.name));
+        match family.state() {
+            State::Runs => {}
+            State::Stopped => {
+                let gone = self.verify_containers_gone(&guard, &family);
+                return gone.map_or_else(|why| State::Unclear(self.container_error(&guard, &why)), |()| State::Stopped);
+            }
+            state => return state,
         }
-        let (State::Runs, Ok(guard)) = (&state, guard) else { return state };
-        let restarted = family.restarted(&guard.notes());
-        let is_noted = guard.note_run(&family.notes());
+        let crashed = restarts::crashed(&family, &guard, &guard.notes());
         // It would be said again and again otherwise.
-        match restarted.filter(|unit| is_noted && !(unit.may_end() && self.has_ended_well(unit))) {
+        let is_noted = guard.note_run(&notes(&family, &guard));
+        match crashed.filter(|_| is_noted) {
             Some(unit) => {
                 let id = unit.id();
                 State::Unclear(format!(
                     "{id} has ended by itself, and systemd has started it again: journalctl -u {id} -n 20"
                 ))
             }
-            None => state,
+            None => State::Runs,
         }
     }
 
@@ -286,27 +333,64 @@ impl Part for Systemd {
 }
 
 impl Systemd {
-    /// What tells how to end the containers that may run: of this run, and of one before it that was killed. It is on record until they have ended.
-    fn containers(&self, guard: &Guard) -> Vec<String> {
-        let (mut all, noted) = (guard.owed(), of_containers(guard.notes()));
-        all.extend(noted.into_iter().filter(|line| !all.contains(line)).collect::<Vec<_>>());
-        guard.owe(&all);
-        all
+    fn kill_through_systemd(
+        &self,
+        guard: &Guard,
+        containers: Containers,
+        moments: [Duration; 3],
+    ) -> Result<(), String> {
+        let [orderly, end, last_look] = moments;
+        // The containers have to be ended even if systemd does not answer.
+        let first_look = if containers.is_empty() { last_look } else { halfway_to(end) };
+        let family = match self.look_until(Some(first_look)) {
+            Ok(family) => family,
+            Err(why) => {
+                let _ = containers.end(&self.path, Ending::Killed, end);
+                return Err(why);
+            }
+        };
+        let containers = with_containers_of(&family, containers, guard);
+        let names: Vec<&str> = family.all().map(Shown::id).collect();
+        let mut state = family.state();
+        if state != State::Stopped {
+            self.signal("KILL", &names, end);
+            // systemd would wait with a service that it restarts, and a socket has no process.
+            let _ = self.systemctl(&STOP_LATER, &names, Some(end));
+        }
+        let containers = self.end_containers(guard, &containers, Ending::Killed, end);
+        if state != State::Stopped {
+            // Killing the stop command of such a unit would leave its effect in place.
+            let until = if family.all().any(Shown::needs_stop_command) { orderly } else { now() };
+            state = self.state_until(until, last_look);
+        }
+        self.end_by_force(&names, state, [end, last_look]).and(containers)
     }
 
-    /// What the unit's own `ExecStop` would do, which systemd spares when a service is killed.
-    fn end_containers(&self, guard: &Guard, containers: &[String], until: Duration) -> Result<(), String> {
-        for command in ends_of_containers(containers) {
-            let Some((program, words)) = command.split_first() else { continue };
-            let words: Vec<&str> = words.iter().map(String::as_str).collect();
-            let said = run(&self.path, program, &words, Some(until))
-                .map_err(|why| format!("the container of {} may still run: {why}; set kill_timeout", self.name))?;
-            let text = said.text.to_lowercase();
-            if !said.status.success() && !HAS_ENDED.iter().any(|words| text.contains(words)) {
-                return Err(format!("the container of {} may still run: {}", self.name, said.first_line()));
-            }
-        }
+    /// Ends containers through their engine. They stay on record until that has worked.
+    fn end_containers(&self, guard: &Guard, all: &Containers, ending: Ending, until: Duration) -> Result<(), String> {
+        all.end(&self.path, ending, until).map_err(|why| self.container_error(guard, &why))?;
         guard.settle()
+    }
+
+    /// Checks that no recorded container of a stopped family runs. If so, an earlier failed stop is settled.
+    fn verify_containers_gone(&self, guard: &Guard, family: &Family) -> Result<(), String> {
+        let mut containers = recorded_containers(guard);
+        if containers.is_incomplete() {
+            containers = containers.and(Containers::of(family));
+        }
+        let is_owed = !guard.owed().is_empty();
+        let ending = if is_owed { Ending::Killed } else { ending_of(family) };
+        containers.verify_gone(&self.path, ending, now() + ENGINE_TIME)?;
+        if is_owed { guard.settle() } else { Ok(()) }
+    }
+
+    fn container_error(&self, guard: &Guard, why: &str) -> String {
+        let error = format!("the container of {} may still run: {why}", self.name);
+        if guard.debts.exists() {
+            format!("{error}. If it is gone for certain, remove {}", guard.debts.display())
+        } else {
+            error
+        }
     }
 
     /// Kills all that is left of units, until nothing is. `state`: what was seen last.
@@ -355,6 +439,7 @@ impl Systemd {
         let mut is_new = false;
         for unit in family.all() {
             is_new |= guard.write(unit.id())?;
+            is_new |= guard.write_service_drop_in(unit.id(), unit.has_own_root())?;
         }
         // systemd reads no drop-ins of a unit that it does not have. When that is installed, it will.
         let obeys =
@@ -394,7 +479,7 @@ impl Systemd {
     }
 
     fn look_until(&self, until: Option<Duration>) -> Result<Family, String> {
-        let mut names = vec![self.full_name()?];
+        let mut names = vec![full_name(&self.name)?];
         let mut family = Family::default();
         for _ in 0..DEEPEST {
             if names.is_empty() {
@@ -408,27 +493,6 @@ impl Systemd {
             names = family.missing();
         }
         Ok(family)
-    }
-
-    /// The unit that each boot starts, and that starts this one then, at whatever distance.
-    fn starter_at_boot(&self, unit: &Shown) -> Result<Option<Shown>, String> {
-        if unit.get("UnitFileState") != "enabled-runtime" {
-            return Ok(None);
-        }
-        let mut names: Vec<String> = unit.wanted_by().collect();
-        for _ in 0..DEEPEST {
-            if names.is_empty() {
-                break;
-            }
-            let shown = self.show(&names, None)?;
-            if let Some(starter) = shown.iter().find(|unit| unit.is_started_at_boot()) {
-                return Ok(Some(starter.clone()));
-            }
-            names = shown.iter().flat_map(Shown::wanted_by).collect();
-            names.sort_unstable();
-            names.dedup();
-        }
-        Ok(None)
     }
 
     /// What systemd tells of each of these.
@@ -448,22 +512,7 @@ impl Systemd {
     }
 
     fn guard(&self) -> Result<Guard, String> {
-        Ok(Guard::new(&self.run, &self.resource, &self.full_name()?))
-    }
-
-    /// The name with its kind, as `systemctl` completes it.
-    fn full_name(&self) -> Result<String, String> {
-        let name = &self.name;
-        let is_known = name.rsplit_once('.').is_some_and(|(_, kind)| KINDS.contains(&kind));
-        let full = if is_known { name.clone() } else { format!("{name}.service") };
-        let is_valid = |byte: u8| byte.is_ascii_alphanumeric() || b":-_.\\@".contains(&byte);
-        if name.is_empty() || name.starts_with('.') || full.len() > LONGEST_NAME || !full.bytes().all(is_valid) {
-            return Err(format!("\"{name}\" is no name of a unit: \"systemctl list-unit-files\" shows them"));
-        }
-        if full.contains("@.") {
-            return Err(format!("{full} is a template: name one unit of it, such as {}", full.replace("@.", "@1.")));
-        }
-        Ok(full)
+        Ok(Guard::new(&self.run, &self.resource, &full_name(&self.name)?))
     }
 
     /// That systemd has it, and can do something with it.
@@ -514,16 +563,6 @@ impl Systemd {
         format!("{why}: journalctl -u {id} -n 20{words}")
     }
 
-    /// Whether the run before this one has ended as it was to, says systemd in the journal: it keeps nothing else of it.
-    fn has_ended_well(&self, unit: &Shown) -> bool {
-        let of_unit = format!("UNIT={}", unit.id());
-        let args = ["--no-pager", "--quiet", "--output=cat", "--lines", LINES_OF_RESTART, &of_unit];
-        let said = run(&self.path, "journalctl", &args, Some(now() + JOURNAL_TIME));
-        said.is_ok_and(|said| {
-            said.text.contains("Deactivated successfully") && !said.text.contains("Failed with result")
-        })
-    }
-
     /// What the program itself has said last.
     fn words_of(&self, unit: &Shown) -> Option<String> {
         let run_of_it = format!("_SYSTEMD_INVOCATION_ID={}", unit.get("InvocationID"));
@@ -532,6 +571,60 @@ impl Systemd {
         let lines: Vec<&str> = said.text.lines().map(str::trim).filter(|line| !line.is_empty()).collect();
         (said.status.success() && !lines.is_empty()).then(|| lines.join(" / "))
     }
+}
+
+/// The name with its kind, as `systemctl` completes it.
+fn full_name(name: &str) -> Result<String, String> {
+    let is_known = name.rsplit_once('.').is_some_and(|(_, kind)| KINDS.contains(&kind));
+    let full = if is_known { name.to_owned() } else { format!("{name}.service") };
+    let is_valid = |byte: u8| byte.is_ascii_alphanumeric() || b":-_.\\@".contains(&byte);
+    if name.is_empty() || name.starts_with('.') || full.len() > LONGEST_NAME || !full.bytes().all(is_valid) {
+        return Err(format!("\"{name}\" is no name of a unit: \"systemctl list-unit-files\" shows them"));
+    }
+    if full.contains("@.") {
+        return Err(format!("{full} is a template: name one unit of it, such as {}", full.replace("@.", "@1.")));
+    }
+    Ok(full)
+}
+
+/// The notes of a running family.
+fn notes(family: &Family, guard: &Guard) -> Vec<String> {
+    [family.notes(), restarts::failures(family, guard), Containers::of(family).lines()].concat()
+}
+
+/// The containers that may run: those of this run, and those that an earlier stop has failed to end.
+fn recorded_containers(guard: &Guard) -> Containers {
+    Containers::parse(&guard.owed()).and(Containers::parse(&guard.notes()))
+}
+
+/// Adds the containers of a family that may have some, which hastmon need not have started, and records them all.
+fn with_containers_of(family: &Family, recorded: Containers, guard: &Guard) -> Containers {
+    if recorded.is_empty() && family.state() == State::Stopped {
+        return recorded;
+    }
+    let all = recorded.and(Containers::of(family));
+    guard.owe(&all.lines());
+    all
+}
+
+/// How a stopped family has ended, according to systemd.
+fn ending_of(family: &Family) -> Ending {
+    let all_are = |results: &[&str]| {
+        family.all().all(|unit| matches!(unit.get("Result"), "" | "success") || results.contains(&unit.get("Result")))
+    };
+    if all_are(&[]) {
+        Ending::Clean
+    } else if all_are(&["exit-code"]) {
+        Ending::Failed
+    } else {
+        Ending::Killed
+    }
+}
+
+/// The moment at which half of the time until `end` is used.
+fn halfway_to(end: Duration) -> Duration {
+    let now = now();
+    now + end.saturating_sub(now) / 2
 }
 
 /// Kills all that runs in control groups. Whether nothing is left at that moment.
@@ -555,8 +648,13 @@ fn is_readable(descriptor: &OwnedFd) -> bool {
 
 /// Whether systemd has read the drop-in of a unit, as it is now.
 fn has_drop_in(unit: &Shown, guard: &Guard) -> bool {
+    unit.get("NeedDaemonReload") != "yes" && has_loaded_drop_in(unit, guard)
+}
+
+/// Whether systemd applies the drop-in of a unit, even if the file has changed or is gone.
+fn has_loaded_drop_in(unit: &Shown, guard: &Guard) -> bool {
     let path = guard.path(unit.id());
-    unit.get("NeedDaemonReload") != "yes" && unit.values(&["DropInPaths"]).any(|read| Path::new(&read) == path)
+    unit.values(&["DropInPaths"]).any(|read| Path::new(&read) == path)
 }
 
 #[cfg(test)]

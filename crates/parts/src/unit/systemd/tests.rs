@@ -1,13 +1,14 @@
 //! What a real systemd does not show: one that hangs, does not answer or does not obey, or has the units of a package. All else is tried on real ones, by packaging/units.
 
-use super::super::stand_in::{Programs, why};
+use super::super::stand_in::{Programs, engine, why};
+use super::super::{Claims, Upkeep};
 use super::*;
 
 /// nginx, in a /run of its own.
 fn nginx(programs: &Programs) -> Systemd {
     let run = programs.directory().join("run");
     fs::create_dir_all(run.join("systemd/system")).unwrap();
-    Systemd { name: "nginx".into(), resource: "web".into(), path: programs.path(), run }
+    Systemd { name: "nginx".into(), resource: "web".into(), siblings: Vec::new(), path: programs.path(), run }
 }
 
 fn permission(programs: &Programs) -> PathBuf {
@@ -36,7 +37,7 @@ fn a_unit_that_nothing_ends_is_told_in_time_and_nothing_may_start_it() {
     let programs = Programs::new("systemctl", "case $* in show*) cat $dir/shown ;; esac");
     programs.put("shown", ACTIVE);
     let nginx = nginx(&programs);
-    nginx.guard().unwrap().permit().unwrap();
+    nginx.guard().unwrap().permit(&[]).unwrap();
     let began = now();
     let error = nginx.stop(Duration::from_secs(8)).unwrap_err();
     assert!(now() - began < Duration::from_secs(8));
@@ -48,7 +49,7 @@ fn a_unit_that_nothing_ends_is_told_in_time_and_nothing_may_start_it() {
 fn a_systemd_that_does_not_answer_makes_nothing_certain_and_its_words_are_passed_on() {
     let programs = Programs::new("systemctl", "echo 'Failed to connect to bus: Connection refused' >&2; exit 1");
     let nginx = nginx(&programs);
-    nginx.guard().unwrap().permit().unwrap();
+    nginx.guard().unwrap().permit(&[]).unwrap();
     let words = "systemd tells nothing of nginx.service: Failed to connect to bus: Connection refused";
     assert_eq!(why(nginx.status()), words);
     assert_eq!(nginx.stop(Duration::from_secs(4)).unwrap_err(), words);
@@ -92,7 +93,7 @@ fn the_end_of_a_unit_that_nobody_has_stopped_is_told_with_where_to_read_more() {
     programs.put("shown", &format!("{INACTIVE}Result=exit-code\nExecMainStatus=3\n"));
     let nginx = nginx(&programs);
     assert_eq!(nginx.last_words(), None, "hastmon has stopped it, or never started it");
-    nginx.guard().unwrap().permit().unwrap();
+    nginx.guard().unwrap().permit(&[]).unwrap();
     let told = "nginx.service has ended (Result=exit-code, status 3): journalctl -u nginx.service -n 20";
     assert_eq!(nginx.last_words().as_deref(), Some(told));
 }
@@ -104,7 +105,7 @@ fn a_unit_that_systemd_has_started_again_has_ended_by_itself_and_that_is_told_on
     let crashed = |times: u32| programs.put("shown", &format!("{ACTIVE}MainPID={}\nNRestarts={times}\n", 100 + times));
     crashed(0);
     assert_eq!(nginx.status(), State::Runs);
-    nginx.guard().unwrap().permit().unwrap();
+    nginx.guard().unwrap().permit(&[]).unwrap();
     assert_eq!((nginx.status(), nginx.status()), (State::Runs, State::Runs));
     for times in 1..4 {
         crashed(times);
@@ -112,14 +113,15 @@ fn a_unit_that_systemd_has_started_again_has_ended_by_itself_and_that_is_told_on
         assert_eq!(nginx.status(), State::Runs);
         assert_eq!(nginx.guard().unwrap().main_processes(), [(100 + times).to_string()]);
     }
-    // One that may end and be started again has not failed when systemd says so.
-    programs.add("journalctl", "cat $dir/journal");
-    programs.put("shown", &format!("{ACTIVE}MainPID=104\nNRestarts=4\nRestart=always\n"));
-    programs.put("journal", "nginx.service: Deactivated successfully.\n");
+    // A unit that is meant to exit has crashed only if systemd has recorded a new failure.
+    let exited = |times: u32| programs.put("shown", &format!("{ACTIVE}NRestarts={times}\nRestart=always\n"));
+    exited(4);
     assert_eq!(nginx.status(), State::Runs);
-    programs.put("shown", &format!("{ACTIVE}MainPID=105\nNRestarts=5\nRestart=always\n"));
-    programs.put("journal", "nginx.service: Failed with result 'signal'.\n");
+    programs.put("run/hastmon/resource-web/failed-nginx.service", "1f signal\n");
+    exited(7);
     assert!(why(nginx.status()).contains("has ended by itself"));
+    exited(8);
+    assert_eq!(nginx.status(), State::Runs);
     // Where nothing can be noted it would be told for ever.
     nginx.guard().unwrap().forbid().unwrap();
     crashed(4);
@@ -127,41 +129,113 @@ fn a_unit_that_systemd_has_started_again_has_ended_by_itself_and_that_is_told_on
 }
 
 #[test]
-fn a_container_is_ended_by_its_engine_when_the_unit_is_killed() {
-    let programs = Programs::new("systemctl", "case $* in show*) cat $dir/shown ;; esac");
-    let engine = Programs::new("docker", "[ ! -e $dir/says ] || { cat $dir/says; exit 1; }");
+fn a_restart_job_counts_as_running_for_a_limited_time_and_a_stop_job_does_not() {
+    let programs = Programs::new("systemctl", "case $* in show*) cat $dir/shown ;; list-jobs*) cat $dir/jobs ;; esac");
+    let nginx = nginx(&programs);
+    let status = |state: &str, job: &str, since: Duration| {
+        let since = since.as_micros();
+        programs.put(
+            "shown",
+            &format!("Id=nginx.service\nActiveState={state}\nJob=7\nActiveExitTimestampMonotonic={since}\n"),
+        );
+        programs.put("jobs", &format!("70 other.service start running\n7 nginx.service {job} running\n"));
+        nginx.status()
+    };
+    nginx.guard().unwrap().permit(&[]).unwrap();
+    assert_ne!(status("activating", "start", now()), State::Runs, "its first start");
+    assert_eq!(status("active", "restart", now()), State::Runs);
+    for (state, job) in [("deactivating", "restart"), ("failed", "start"), ("activating", "start")] {
+        assert_eq!(status(state, job, now()), State::Runs, "{state}");
+    }
+    assert!(why(status("deactivating", "stop", now())).contains("is deactivating"));
+    assert_ne!(status("activating", "start", now().saturating_sub(Duration::from_secs(301))), State::Runs);
+    nginx.guard().unwrap().forbid().unwrap();
+    assert!(why(status("inactive", "start", now())).contains("has a job queued"));
+}
+
+#[test]
+fn a_unit_is_not_stopped_while_its_container_may_run() {
+    let script = "case $* in show*) cat $dir/shown ;; stop*) cp $dir/stopped $dir/shown ;; esac";
+    let (programs, engine) = (Programs::new("systemctl", script), engine());
     let docker = engine.directory().join("docker").display().to_string();
     let command = |name: &str, words: &str| {
         format!("{name}={{ path={docker} ; argv[]={docker} {words} ; ignore_errors=no ; start_time=[n/a] }}\n")
     };
     let nginx = nginx(&programs);
-    let client = format!("{ACTIVE}ControlGroup=/no-such-group\n{}", command("ExecStart", "run --name web nginx"));
-    programs.put("shown", &client);
+    let client = format!("ControlGroup=/no-such-group\n{}", command("ExecStart", "run --name web nginx"));
+    programs.put("shown", &format!("{ACTIVE}{client}"));
     let doubt = nginx.doubt().unwrap();
     assert!(doubt.contains("add ExecStop=/usr/bin/docker stop NAME"), "{doubt}");
-    programs.put("shown", &format!("{client}{}{}", command("ExecStop", "stop web"), command("ExecStop", "rm -f web")));
-    assert_eq!(nginx.doubt(), None);
-    let kill = || {
-        nginx.guard().unwrap().permit().unwrap();
+    let unit = format!("{client}{}", command("ExecStop", "stop web"));
+    let drop_in = nginx.guard().unwrap().path("nginx.service");
+    programs.put("stopped", &format!("{INACTIVE}{unit}DropInPaths={}\n", drop_in.display()));
+    let run = || {
+        programs.put("shown", &format!("{ACTIVE}{unit}"));
+        engine.put("web.runs", "");
+        nginx.guard().unwrap().permit(&[]).unwrap();
         assert_eq!(nginx.status(), State::Runs);
-        nginx.kill(Duration::from_secs(20))
     };
-    assert_eq!(kill(), Ok(()));
-    assert_eq!(engine.log(), "stop web -t 0\nrm -f web\n");
-    for says in ["No such container: web", "container 8f1c is not running"] {
-        engine.put("says", &format!("Error response from daemon: {says}\n"));
-        assert_eq!(kill(), Ok(()), "it has gone with its client");
+    let within = Duration::from_secs(60);
+    let survives = "the container of nginx may still run: its engine reports web as running";
+    run();
+    assert_eq!(nginx.doubt(), None);
+    for end in [Systemd::kill, Systemd::stop] {
+        run();
+        engine.put("immortal", "");
+        assert!(end(&nginx, within).unwrap_err().starts_with(survives));
+        assert!(why(nginx.status()).starts_with(survives));
+        engine.remove("immortal");
+        assert_eq!(end(&nginx, within), Ok(()));
+        assert_eq!(nginx.status(), State::Stopped);
     }
-    engine.put("says", "Cannot connect to the Docker daemon.\n");
-    assert_eq!(kill().unwrap_err(), "the container of nginx may still run: Cannot connect to the Docker daemon");
-    // It is on record until that has worked, though nothing is left of the unit.
-    programs.put("shown", INACTIVE);
-    assert_eq!(why(nginx.status()), "the container of nginx may still run");
-    assert!(nginx.stop(Duration::from_secs(20)).unwrap_err().contains("may still run"));
-    engine.remove("says");
-    assert_eq!(nginx.stop(Duration::from_secs(20)), Ok(()));
-    assert!(engine.log().ends_with("stop web -t 0\nrm -f web\n"));
+    // The client dies, the role changes, and an administrator ends the container.
+    run();
+    fs::copy(programs.directory().join("stopped"), programs.directory().join("shown")).unwrap();
+    assert_eq!(why(nginx.status()), survives);
+    nginx.take_charge().unwrap();
+    assert!(why(nginx.status()).starts_with(survives));
+    engine.remove("web.runs");
     assert_eq!(nginx.status(), State::Stopped);
+    // A standby does not need its engine.
+    engine.put("error", "Cannot connect to the Docker daemon.");
+    assert_eq!((nginx.status(), nginx.stop(within)), (State::Stopped, Ok(())));
+}
+
+#[test]
+fn upkeep_completes_the_drop_ins_of_an_earlier_release_and_leaves_its_file_alone() {
+    let programs = Programs::new("systemctl", "case $* in show*) cat $dir/shown ;; esac");
+    programs.put("shown", ACTIVE);
+    let nginx = nginx(&programs);
+    let guard = nginx.guard().unwrap();
+    guard.write("nginx.service").unwrap();
+    let claims = Claims { units: vec![("web".into(), "nginx".into())], ..Claims::default() };
+    assert_eq!([nginx.upkeep(&claims), nginx.upkeep(&claims)], [[], []]);
+    assert!(!guard.lacks_service_drop_in("nginx.service"));
+    assert_eq!(guard.write("nginx.service"), Ok(false));
+    assert_eq!(programs.log().matches("daemon-reload").count(), 1);
+}
+
+#[test]
+fn upkeep_releases_a_stopped_unit_that_no_node_and_no_other_daemon_guards() {
+    let programs = Programs::new("systemctl", "case $* in show*) cat $dir/shown ;; esac");
+    programs.put("shown", INACTIVE);
+    let nginx = nginx(&programs);
+    let guard = nginx.guard().unwrap();
+    guard.write("nginx.service").unwrap();
+    let none = Claims { owner: "ours".into(), peers_heard: true, ..Claims::default() };
+    assert_eq!(nginx.upkeep(&none), [], "it may be of another daemon of an earlier release");
+    assert_eq!(nginx.upkeep(&Claims { units: vec![("web".into(), "nginx".into())], ..none.clone() }), []);
+    assert_eq!(nginx.upkeep(&Claims { owner: "other".into(), takes_unowned: true, ..none.clone() }), []);
+    assert_eq!(nginx.upkeep(&Claims { units: vec![("renamed".into(), "nginx.service".into())], ..none.clone() }), []);
+    assert_eq!(nginx.upkeep(&Claims { peers_heard: false, ..none.clone() }), [Upkeep::TooEarly]);
+    assert!(matches!(nginx.upkeep(&Claims { disputed: vec!["web".into()], ..none.clone() })[..], [Upkeep::Kept(..)]));
+    programs.put("shown", ACTIVE);
+    assert_eq!(nginx.upkeep(&none), [Upkeep::Kept("nginx.service".into(), "it has not stopped".into())]);
+    assert!(guard.path("nginx.service").exists());
+    programs.put("shown", INACTIVE);
+    assert_eq!(nginx.upkeep(&none), [Upkeep::Released("nginx.service".into())]);
+    assert!(!guard.path("nginx.service").parent().unwrap().exists());
+    assert!(programs.log().lines().last().unwrap().starts_with("daemon-reload"));
 }
 
 #[test]
@@ -216,7 +290,6 @@ fn a_host_without_systemd_is_told() {
 
 #[test]
 fn a_name_is_completed_as_systemctl_does_and_a_pattern_is_none() {
-    let full = |name: &str| Systemd::new(name.to_owned(), String::new()).full_name();
     for (name, expected) in [
         ("nginx", "nginx.service"),
         ("nginx@1", "nginx@1.service"),
@@ -224,9 +297,9 @@ fn a_name_is_completed_as_systemctl_does_and_a_pattern_is_none() {
         ("org.example.web", "org.example.web.service"),
         (r"srv-a\x2db.mount", r"srv-a\x2db.mount"),
     ] {
-        assert_eq!(full(name).as_deref(), Ok(expected));
+        assert_eq!(full_name(name).as_deref(), Ok(expected));
     }
     for name in ["", "ngin*", "a b", "../a", ".service", "nginx@", "nginx@.service", &"a".repeat(248)] {
-        assert!(full(name).is_err(), "{name}");
+        assert!(full_name(name).is_err(), "{name}");
     }
 }

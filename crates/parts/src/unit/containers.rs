@@ -1,0 +1,298 @@
+//! The containers that units run outside their control groups. systemd cannot see or kill them, so they are recorded
+//! while the unit runs, ended through their engine, and count as running until the engine says otherwise.
+
+use std::ffi::OsStr;
+use std::fs;
+use std::time::Duration;
+
+use super::environment::{self, Environment};
+use super::family::{Family, Shown};
+use crate::container::{self, Call, Kind};
+
+/// Prefix of the recorded lines that hold the properties of a unit.
+const PROPERTY: &str = "container ";
+/// Prefix of the recorded lines that hold an `ExecStop=` command. Workers of earlier releases read and write only these.
+const COMMAND: &str = "end ";
+/// The ID of a record that consists of such commands alone.
+const UNKNOWN_UNIT: &str = "-";
+/// The properties with commands that may end containers.
+const STOPS: [&str; 2] = ["ExecStop", "ExecStopPost"];
+/// Errors of engines that mean that a container does not run.
+const NOT_RUNNING: [&str; 5] = [
+    "no such container",
+    "no such object",
+    "no container with name",
+    "can only kill running containers",
+    "is not running",
+];
+/// Values of `.State.Running` and `.State.Status` for a container that has processes, and for one that has none.
+const ALIVE: [&str; 5] = ["true", "running", "paused", "restarting", "stopping"];
+const DEAD: [&str; 3] = ["false", "exited", "created"];
+
+/// How the units have ended. It is the only evidence for a container whose name is unknown.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Ending {
+    /// The client and `ExecStop=` have succeeded.
+    Clean,
+    /// The client has ended by itself, but it or `ExecStop=` has failed.
+    Failed,
+    /// The client or `ExecStop=` was killed.
+    Killed,
+}
+
+/// Units with containers, each reduced to the properties that are needed to end them.
+#[derive(Debug, Default)]
+pub(super) struct Containers(Vec<Shown>);
+
+impl Containers {
+    /// The containers that a family runs when it is started.
+    pub(super) fn of(family: &Family) -> Self {
+        Self(family.all().filter(|unit| has_container(unit)).map(reduce).collect())
+    }
+
+    /// Reads what [`lines`](Self::lines) has written, and skips other lines.
+    pub(super) fn parse(lines: &[String]) -> Self {
+        let properties = lines.iter().filter_map(|line| line.strip_prefix(PROPERTY));
+        let with_gaps = properties.flat_map(|line| [if line.starts_with("Id=") { "\n\n" } else { "\n" }, line]);
+        let mut units = Shown::parse(&with_gaps.collect::<String>());
+        let commands: Vec<&str> = lines.iter().filter_map(|line| line.strip_prefix(COMMAND)).collect();
+        if units.is_empty() && !commands.is_empty() {
+            let mut unit = Shown::default();
+            unit.set("Id", UNKNOWN_UNIT);
+            unit.set_commands("ExecStop", commands.into_iter());
+            units.push(unit);
+        }
+        Self(units)
+    }
+
+    /// The record, as lines of a file.
+    pub(super) fn lines(&self) -> Vec<String> {
+        let known = self.0.iter().filter(|unit| unit.id() != UNKNOWN_UNIT);
+        let properties = known.flat_map(Shown::lines).map(|line| format!("{PROPERTY}{line}"));
+        let commands = self.0.iter().flat_map(|unit| unit.commands("ExecStop"));
+        properties.chain(commands.map(|line| format!("{COMMAND}{line}"))).collect()
+    }
+
+    /// Adds a later record. It replaces what is known of the same units.
+    pub(super) fn and(mut self, later: Self) -> Self {
+        self.0.retain(|old| later.0.iter().all(|new| old.id() != new.id() && old.id() != UNKNOWN_UNIT));
+        self.0.extend(later.0);
+        self
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Whether the record is of an earlier release, and so lacks the unit's user, directory and variables.
+    pub(super) fn is_incomplete(&self) -> bool {
+        self.0.iter().any(|unit| unit.id() == UNKNOWN_UNIT)
+    }
+
+    /// Checks that none of them runs, and changes nothing.
+    pub(super) fn verify_gone(&self, path: &OsStr, ending: Ending, until: Duration) -> Result<(), String> {
+        self.0.iter().try_for_each(|unit| Engine::of(unit, path, until)?.verify_gone(ending))
+    }
+
+    /// Ends all of them at once. A failure for one unit does not spare the containers of the next.
+    pub(super) fn end(&self, path: &OsStr, ending: Ending, until: Duration) -> Result<(), String> {
+        let results: Vec<_> = self.0.iter().map(|unit| Engine::of(unit, path, until)?.end(ending)).collect();
+        results.into_iter().collect()
+    }
+}
+
+/// The client by which a unit starts a container, if the unit has no command that ends it.
+pub(super) fn lacks_stop_command(unit: &Shown) -> Option<&'static str> {
+    unit.commands("ExecStart").find_map(container::runs_by).filter(|_| !has_stop_command(unit))
+}
+
+/// A unit that starts its container from a script is recognised by its `ExecStop=`.
+fn has_container(unit: &Shown) -> bool {
+    unit.commands("ExecStart").any(|line| container::runs_by(line).is_some())
+        || (has_stop_command(unit) && !unit.commands("ExecStart").any(container::stays_inside))
+}
+
+fn has_stop_command(unit: &Shown) -> bool {
+    STOPS.iter().flat_map(|property| unit.commands(property)).any(ends_container)
+}
+
+fn ends_container(line: &str) -> bool {
+    let words: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
+    Call::parse(&words).is_some_and(|call| call.ends()) || container::shell_script(line).is_some()
+}
+
+fn reduce(unit: &Shown) -> Shown {
+    let mut record = Shown::default();
+    record.set("Id", unit.id());
+    // "ExecStop=+..." runs as root, whatever User= says.
+    let is_root = unit.privileged_commands("ExecStopEx").any(ends_container);
+    for property in environment::PROPERTIES.into_iter().filter(|property| !(is_root && *property == "User")) {
+        record.set(property, unit.get(property));
+    }
+    record.set_commands("ExecStart", unit.commands("ExecStart").filter(|line| container::runs_by(line).is_some()));
+    for property in STOPS {
+        record.set_commands(property, unit.commands(property).filter(|line| ends_container(line)));
+    }
+    record
+}
+
+/// Containers that an engine can be asked about: one container, or services of a Compose project.
+#[derive(Debug, PartialEq, Eq)]
+struct Target {
+    engine: Vec<String>,
+    /// The command that selects the Compose project.
+    compose: Option<Vec<String>>,
+    /// For a project, none means all of its services.
+    names: Vec<String>,
+}
+
+impl Target {
+    fn all_of(call: &Call) -> Vec<Self> {
+        let (engine, mut names) = (call.engine.clone(), call.names());
+        match call.kind {
+            Kind::Pod => Vec::new(),
+            Kind::Compose => vec![Self { engine, compose: Some(call.head.clone()), names }],
+            Kind::Container => {
+                let id = call.id_file().filter(|_| names.is_empty()).and_then(|file| fs::read_to_string(file).ok());
+                let is_id = |id: &String| !id.is_empty() && id.bytes().all(|byte| byte.is_ascii_alphanumeric());
+                names.extend(id.map(|id| id.trim().to_owned()).filter(is_id));
+                let target = |name| Self { engine: engine.clone(), compose: None, names: vec![name] };
+                names.into_iter().map(target).collect()
+            }
+        }
+    }
+
+    fn command(&self, words: &[&str]) -> Vec<String> {
+        let head = self.compose.as_ref().unwrap_or(&self.engine).iter().cloned();
+        head.chain(words.iter().map(|word| (*word).to_owned())).chain(self.names.iter().cloned()).collect()
+    }
+}
+
+/// The answer of an engine, from the best to the worst.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Presence {
+    Gone,
+    /// With the reason.
+    Unknown(String),
+    /// With the container's name or ID.
+    Running(String),
+}
+
+impl Presence {
+    fn into_result(self) -> Result<(), String> {
+        match self {
+            Self::Gone => Ok(()),
+            Self::Unknown(why) => Err(why),
+            Self::Running(name) => Err(format!("its engine reports {name} as running")),
+        }
+    }
+}
+
+/// Talks to the engine of one unit.
+struct Engine<'a> {
+    environment: Environment<'a>,
+    targets: Vec<Target>,
+    /// The unit's calls that end containers, changed so that they do not wait.
+    stop_calls: Vec<Vec<String>>,
+    /// The unit's shell scripts that end containers. They cannot be changed and may wait, so they are the last resort.
+    stop_scripts: Vec<Vec<String>>,
+    until: Duration,
+}
+
+impl<'a> Engine<'a> {
+    fn of(unit: &Shown, path: &'a OsStr, until: Duration) -> Result<Self, String> {
+        let environment = Environment::of(unit, path, until)?;
+        let parse = |line: &str| Call::parse(&environment.words(line));
+        let mut calls: Vec<Call> = unit.commands("ExecStart").filter_map(parse).filter(Call::starts).collect();
+        let (mut stop_calls, mut stop_scripts, mut targets) = (Vec::new(), Vec::new(), Vec::new());
+        for line in STOPS.iter().flat_map(|property| unit.commands(property)) {
+            let call = parse(line).filter(Call::ends);
+            match call.as_ref().and_then(Call::without_delay) {
+                Some(words) => stop_calls.push(words),
+                None => stop_scripts.extend(
+                    container::shell_script(line).map(|words| words.map(|word| environment.expand(word)).into()),
+                ),
+            }
+            calls.extend(call);
+        }
+        for target in calls.iter().flat_map(Target::all_of) {
+            if !targets.contains(&target) {
+                targets.push(target);
+            }
+        }
+        Ok(Self { environment, targets, stop_calls, stop_scripts, until })
+    }
+
+    fn verify_gone(&self, ending: Ending) -> Result<(), String> {
+        // A client that stays in the foreground ends by itself only when its container has ended.
+        let is_foreground = self.stop_calls.is_empty() && self.stop_scripts.is_empty();
+        if self.targets.is_empty() && (ending == Ending::Clean || (ending == Ending::Failed && is_foreground)) {
+            return Ok(());
+        }
+        self.presence().into_result()
+    }
+
+    fn end(&self, ending: Ending) -> Result<(), String> {
+        if ending != Ending::Killed && self.verify_gone(ending).is_ok() {
+            return Ok(());
+        }
+        let kills = self.targets.iter().map(|target| target.command(&["kill"])).collect();
+        let (mut first_error, mut presence) = (None, None);
+        for commands in [&self.stop_calls, &kills, &self.stop_scripts].into_iter().filter(|all| !all.is_empty()) {
+            let errors: Vec<String> = commands.iter().filter_map(|words| self.run_stop(words).err()).collect();
+            match self.presence() {
+                Presence::Gone => return Ok(()),
+                // The engine cannot be asked, but it has confirmed each command that ends the containers.
+                Presence::Unknown(_) if errors.is_empty() && !matches!(presence, Some(Presence::Running(_))) => {
+                    return Ok(());
+                }
+                other => presence = presence.max(Some(other)),
+            }
+            first_error = first_error.or(errors.into_iter().next());
+        }
+        first_error.map_or_else(|| presence.unwrap_or_else(|| self.presence()).into_result(), Err)
+    }
+
+    fn run_stop(&self, words: &[String]) -> Result<(), String> {
+        let ended = self.environment.run(words, self.until)?;
+        if ended.succeeded() || says_not_running(&ended.words()) { Ok(()) } else { Err(ended.words()) }
+    }
+
+    fn presence(&self) -> Presence {
+        let each = self.targets.iter().map(|target| self.presence_of(target).unwrap_or_else(Presence::Unknown));
+        each.max().unwrap_or_else(|| Presence::Unknown("the unit does not name its container".to_owned()))
+    }
+
+    fn presence_of(&self, target: &Target) -> Result<Presence, String> {
+        if target.compose.is_some() {
+            let listed = self.environment.run(&target.command(&["ps", "-q"]), self.until)?;
+            if !listed.succeeded() {
+                return Err(listed.words());
+            }
+            // Some versions of Compose list stopped containers too.
+            let inspect = |id: &str| {
+                let one = Target { engine: target.engine.clone(), compose: None, names: vec![id.to_owned()] };
+                self.presence_of(&one).unwrap_or_else(|_| Presence::Running(id.to_owned()))
+            };
+            return Ok(listed.output.split_whitespace().map(inspect).max().unwrap_or(Presence::Gone));
+        }
+        let command = target.command(&["inspect", "--type=container", "--format={{.State.Running}} {{.State.Status}}"]);
+        let ended = self.environment.run(&command, self.until)?;
+        let shows = |values: &[&str]| ended.output.split_whitespace().any(|word| values.contains(&word));
+        match ended.succeeded() {
+            true if shows(&ALIVE) => Ok(Presence::Running(target.names.join(" "))),
+            true if shows(&DEAD) => Ok(Presence::Gone),
+            false if says_not_running(&ended.words()) => Ok(Presence::Gone),
+            _ => Err(ended.words()),
+        }
+    }
+}
+
+/// "The daemon is not running" says nothing about a container.
+fn says_not_running(error: &str) -> bool {
+    let error = error.to_lowercase();
+    NOT_RUNNING.iter().any(|words| error.contains(words)) && !error.contains("daemon is not running")
+}
+
+#[cfg(test)]
+mod tests;

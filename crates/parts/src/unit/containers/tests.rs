@@ -1,0 +1,89 @@
+//! Tests with a mock engine. packaging/units runs container units under a real systemd.
+
+use super::super::command::now;
+use super::super::stand_in::{Programs, engine};
+use super::*;
+
+/// A unit with these properties, after a round trip through its record.
+fn containers(properties: &str, start: &str, stop: &str) -> Containers {
+    let command = |line: &str| format!("{{ path=x ; argv[]={line} ; ignore_errors=no ; pid=0 }}");
+    let text = format!("Id=web.service\n{properties}\nExecStart={}\nExecStop={}\n", command(start), command(stop));
+    let family = Family { unit: Shown::parse(&text.replace("\n\n", "\n")).remove(0), members: Vec::new() };
+    Containers::parse(&Containers::of(&family).lines())
+}
+
+fn end(engine: &Programs, containers: &Containers, ending: Ending) -> Result<(), String> {
+    containers.end(&engine.path(), ending, now() + Duration::from_secs(60))
+}
+
+fn runs(engine: &Programs) -> bool {
+    engine.directory().join("web.runs").exists()
+}
+
+#[test]
+fn a_container_is_ended_however_its_unit_starts_and_stops_it() {
+    for (start, stop) in [
+        ("docker run --name web nginx", "docker stop --time 30 web"),
+        ("docker run --name web nginx", "docker stop --timeout=30 web"),
+        ("docker run --name web nginx", "docker stop other"),
+        ("docker run --name web nginx", "/usr/local/bin/stop-web"),
+        ("docker run --cgroups=no-conmon --cidfile=DIR/id nginx", "docker stop --cidfile=DIR/id"),
+        ("docker run --name ${NAME} nginx", "docker stop $NAME"),
+        ("/usr/local/bin/start-web", "docker stop web"),
+        ("/usr/local/bin/start-web", "/bin/sh -c true ; docker stop $$NAME"),
+        ("docker compose up -d", "docker compose down"),
+        ("docker compose up", ""),
+    ] {
+        let engine = engine();
+        let dir = engine.directory().display().to_string();
+        engine.put("web.runs", "");
+        engine.put("id", "web\n");
+        engine.put("compose.yml", "");
+        let properties = format!("WorkingDirectory={dir}\nEnvironment=NAME=web");
+        let unit = containers(&properties, &start.replace("DIR", &dir), &stop.replace("DIR", &dir));
+        assert!(unit.verify_gone(&engine.path(), Ending::Killed, now() + Duration::from_secs(60)).is_err(), "{start}");
+        assert_eq!(end(&engine, &unit, Ending::Killed), Ok(()), "{start}, {stop}");
+        assert!(!runs(&engine), "{start}, {stop}: {}", engine.log());
+    }
+}
+
+#[test]
+fn a_container_that_survives_is_a_failed_stop_whatever_the_commands_have_answered() {
+    let engine = engine();
+    engine.put("web.runs", "");
+    engine.put("immortal", "");
+    let unit = containers("", "docker run --name web nginx", "docker stop web");
+    for ending in [Ending::Clean, Ending::Failed, Ending::Killed] {
+        assert_eq!(end(&engine, &unit, ending).unwrap_err(), "its engine reports web as running");
+    }
+    engine.put("error", "The Docker daemon is not running.");
+    assert_eq!(end(&engine, &unit, Ending::Clean).unwrap_err(), "The Docker daemon is not running");
+}
+
+#[test]
+fn a_container_without_a_name_is_gone_only_if_its_client_has_ended_by_itself() {
+    let (engine, unit) = (engine(), containers("", "docker run --rm nginx", ""));
+    assert_eq!(end(&engine, &unit, Ending::Failed), Ok(()));
+    assert_eq!(end(&engine, &unit, Ending::Killed).unwrap_err(), "the unit does not name its container");
+}
+
+#[test]
+fn containers_of_others_and_those_inside_the_unit_are_left_alone() {
+    assert!(containers("", "/usr/sbin/nginx", "docker kill -s HUP web").is_empty());
+    assert!(containers("", "podman run --cgroups=split --name web nginx", "podman rm -f web").is_empty());
+}
+
+#[test]
+fn records_are_shared_with_workers_of_earlier_releases() {
+    let unit = containers("User=web", "docker run --name web nginx", "docker stop web");
+    let lines = unit.lines();
+    assert!(lines.contains(&"end docker stop web".to_owned()), "{lines:?}");
+    let earlier = || Containers::parse(&["/system.slice/web.service".into(), "end docker stop web".into()]);
+    assert!(earlier().is_incomplete());
+    assert_eq!(earlier().lines(), ["end docker stop web"]);
+    assert_eq!(earlier().and(unit).lines(), lines);
+    let engine = engine();
+    engine.put("web.runs", "");
+    assert_eq!(end(&engine, &earlier(), Ending::Killed), Ok(()));
+    assert!(!runs(&engine));
+}
