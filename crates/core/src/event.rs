@@ -20,6 +20,7 @@ use crate::time::{Duration, Told, as_ms, as_ms_or_none};
 use crate::types::{Role, State};
 
 mod classes;
+mod reason_json;
 mod reasons;
 mod weight;
 mod words;
@@ -60,6 +61,7 @@ pub enum Event {
         /// The role now.
         new: Role,
         /// Why.
+        #[serde(with = "reason_json")]
         reason: RoleReason,
     },
     /// The state of the resource on this node has changed.
@@ -249,14 +251,17 @@ pub enum Event {
         count: u32,
     },
     /// A complaint was heard from a watchdog.
-    #[error("complaint {count} from {from}{}", words::of_complaints(*.threshold, *.stays))]
+    #[error("complaint {count} from {from}{}", words::of_complaints(*.threshold, *.is_advisory, *.stays))]
     ComplaintHeard {
         /// Who complains.
         from: String,
         /// How many there were within the interval, this one included.
         count: u32,
-        /// Among originals more than this many make a secondary take over; 0 with the lease, where it takes none.
+        /// `complaint_count`. Among legacy nodes more complaints than this make a secondary take over.
         threshold: u32,
+        /// With the lease a takeover needs no complaints: they are only reported.
+        #[serde(default)]
+        is_advisory: bool,
         /// Why this secondary does not take over, when there are enough of them.
         stays: Option<StaysSecondary>,
     },

@@ -38,7 +38,7 @@ struct Record<'a> {
 /// A mixture, such as a cluster that is not well brings forth.
 fn event(number: u64) -> Event {
     match number % 5 {
-        0 => Event::ComplaintHeard { from: "w".to_string(), count: 4, threshold: 3, stays: None },
+        0 => Event::ComplaintHeard { from: "w".to_string(), count: 4, threshold: 3, is_advisory: false, stays: None },
         1 => Event::VoteGiven { to: "b".to_string(), epoch: number },
         2 => {
             let reason = RoleReason::Takeover { complaints: 4 };

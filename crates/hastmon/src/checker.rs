@@ -190,7 +190,7 @@ impl Checker {
         let (reader, writer) = io::pipe()?;
         rustix::io::ioctl_fionbio(&reader, true)?;
         let mut command = prepare(
-            (&call.exec, &call.resource),
+            (&call.exec, &call.resource, call.inherit_locale),
             &self.node,
             call.role,
             (Hook::Status.name(), call.limit),

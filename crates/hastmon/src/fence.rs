@@ -13,7 +13,7 @@ use tokio::sync::oneshot;
 use crate::net::source_to;
 use crate::os::thread;
 use crate::resolver::Resolver;
-use crate::script::{errand, why_not_started};
+use crate::script::{errand, locale, why_not_started};
 
 /// The call of `path` for a node, in a process group of its own that outlives who has started it.
 pub(crate) fn command(path: &str, resource: &Resource, me: &str, node: &str) -> Command {
@@ -22,7 +22,7 @@ pub(crate) fn command(path: &str, resource: &Resource, me: &str, node: &str) -> 
         .args(["fence", &resource.name, node])
         .env("HASTMON_RESOURCE", &resource.name)
         .env("HASTMON_NODE", me)
-        .env("LC_ALL", "C")
+        .envs(locale(resource.inherit_locale))
         .stdin(Stdio::null())
         .stdout(Stdio::null())
         .stderr(Stdio::piped())

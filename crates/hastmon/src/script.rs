@@ -1,9 +1,11 @@
 //! One call of a script, whoever makes it: its command and environment, what it prints, and how it has ended. Decides neither when it is called nor for how
 //! long.
 
+pub(crate) mod adopted;
 pub(crate) mod errand;
 pub(crate) mod file;
 pub(crate) mod output;
+pub(crate) mod printable;
 
 use std::io;
 use std::process::{ExitStatus, Stdio};
@@ -23,7 +25,7 @@ use crate::parts;
 /// # Errors
 /// This program cannot be started again, which handles the parts of a resource.
 pub(crate) fn prepare(
-    (exec, name): (&Program, &str),
+    (exec, name, inherit_locale): (&Program, &str, bool),
     node: &str,
     role: Role,
     (event, limit): (&str, Duration),
@@ -39,12 +41,16 @@ pub(crate) fn prepare(
         .env(parts::NODE, node)
         .env("HASTMON_EVENT", event)
         .env("HASTMON_REASON", reason)
-        // Scripts read what other programs print.
-        .env("LC_ALL", "C")
+        .envs(locale(inherit_locale))
         .env(parts::TIMEOUT, limit.as_secs_f64().to_string())
         .stdin(Stdio::null())
         .process_group(0);
     Ok(command)
+}
+
+/// The variable that sets the locale of a script, unless it inherits the daemon's. Scripts parse the output of other programs.
+pub(crate) fn locale(inherit: bool) -> Option<(&'static str, &'static str)> {
+    (!inherit).then_some(("LC_ALL", "C"))
 }
 
 /// How a process has ended that was waited for.

@@ -112,6 +112,7 @@ pub(super) fn value(resource: &Resource, name: Name) -> Option<String> {
         Name::FenceDelay => show_duration(resource.fence_delay),
         Name::FenceRequired => if resource.fence_required { "on" } else { "off" }.to_owned(),
         Name::FenceShared => if resource.fence_shared { "on" } else { "off" }.to_owned(),
+        Name::InheritLocale => if resource.inherit_locale { "on" } else { "off" }.to_owned(),
         Name::OnStopFailure => resource.on_stop_failure.as_str().to_owned(),
         Name::Key => format!("{{ algorithm {} secret \"{MASK}\" }}", resource.key.as_ref()?.algorithm),
         // Of the whole daemon, inside of a key, or written as sections.

@@ -208,6 +208,7 @@ node b tcp4://10.77.0.2
 witness w tcp4://10.77.0.3
 role_on_start init
 complaint_count 1
+inherit_locale on
 
 resource res {
 	exec /lab/res.sh

@@ -7,6 +7,7 @@
 //! - `lexer`: text -> tokens with spans;
 //! - `syntax`: tokens -> a tree of sections and settings; each `value` is checked on the way, `address` and `key` among them;
 //! - `program`: what a resource is made of, or the script that runs it;
+//! - `mask`: the passwords in the words of a part;
 //! - `secret`: what stands behind a secret on its line;
 //! - `check`: what is wrong with the tree on every node;
 //! - `cluster`: `node` and `witness` lines -> what follows from them for this node;
@@ -34,6 +35,7 @@ mod limits;
 mod line;
 #[cfg(test)]
 mod lines_tests;
+mod mask;
 mod params;
 mod places;
 mod problem;
@@ -161,6 +163,9 @@ pub struct Resource {
     pub fence_shared: bool,
     /// What follows a `stop` that failed or outlived its time limit. [`StopFailure::Fence`] only where there is a `fence`.
     pub on_stop_failure: StopFailure,
+    /// Scripts keep the daemon's locale. Otherwise they run with `LC_ALL=C`.
+    #[serde(default)]
+    pub inherit_locale: bool,
     /// The path of the script that is told of its events, if there is one.
     pub notify: Option<String>,
     /// The shared key, if there is one.
@@ -219,6 +224,8 @@ impl Config {
         hash.update(Self { statedir: String::new(), ..self.clone() }.dump());
         let keys = self.resources.iter().filter_map(|resource| resource.key.as_ref());
         keys.for_each(|key| hash.update(key.secret.as_bytes()));
+        let programs = self.resources.iter().map(|resource| &resource.exec).filter(|exec| exec.has_secrets());
+        programs.filter_map(Program::lines).for_each(|lines| hash.update(Zeroizing::new(lines).as_bytes()));
         let bytes: [u8; 32] = hash.finalize_reset().into();
         // The end of what it was given stays in its memory otherwise: a secret, perhaps.
         hash.update([0; SHA256_BLOCK - 1]);

@@ -194,6 +194,7 @@ parameters![
     (FenceRequired, "fence_required", Kind::Switch, ALL_BUT_KEY, "on", RESERVED),
     (FenceShared, "fence_shared", Kind::Switch, ALL_BUT_KEY, "on", RESERVED),
     (OnStopFailure, "on_stop_failure", Kind::StopFailure, ALL_BUT_KEY, "log", RESERVED),
+    (InheritLocale, "inherit_locale", Kind::Switch, ALL_BUT_KEY, "on", LATE),
     (Algorithm, "algorithm", Kind::Algorithm, &[Key], "SHA256", RESERVED),
     (Secret, "secret", Kind::Secret, &[Top, Resource, Key], "\"a long text\"", RESERVED),
     (Key, "key", Kind::Section { named: false }, &[Top, Resource], "", RESERVED),

@@ -11,6 +11,8 @@ use core::net::IpAddr;
 use serde::{Deserialize, Serialize};
 
 use super::limits::{MAX_INTERFACE_LEN, MAX_PATH_LEN, MAX_UNIT_LEN};
+use super::mask;
+pub(super) use super::mask::is_like_secret;
 use super::params::Name;
 use super::problem::Problem;
 use super::secret::MASK;
@@ -98,6 +100,26 @@ impl Program {
         config.resources.into_iter().next().map(|resource| resource.exec)
     }
 
+    /// Whether one of its parts is shown with a mask.
+    pub(super) fn has_secrets(&self) -> bool {
+        matches!(self, Self::Parts(parts) if parts.iter().any(Part::has_secrets))
+    }
+
+    /// The text that 1.0.0-beta.1 shows for it. It may hold passwords, so it is only for comparison.
+    pub(super) fn as_beta_shows_it(&self) -> String {
+        match self {
+            Self::Script(path) => path.clone(),
+            Self::Parts(parts) => {
+                parts.iter().map(|part| part.line_with(Masking::Named)).collect::<Vec<_>>().join("; ")
+            }
+        }
+    }
+
+    /// Whether a daemon of any release that reports this text runs the same script or parts.
+    pub fn is_shown_as(&self, text: &str) -> bool {
+        self.to_string() == text || self.as_beta_shows_it() == text
+    }
+
     /// The paths of scripts.
     pub fn scripts(&self) -> impl Iterator<Item = &str> {
         let (script, parts) = match self {
@@ -143,22 +165,41 @@ impl fmt::Display for Part {
     }
 }
 
+/// Which secrets a line leaves out.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Masking {
+    Nothing,
+    /// Values of agent parameters and program options that are named like a secret. 1.0.0-beta.1 masks no more.
+    Named,
+    /// Those, and passwords in mount options, connection strings and URLs.
+    All,
+}
+
 impl Part {
     /// As it stands in the file; `masked`: what may be a secret is not shown.
     pub(super) fn line(&self, masked: bool) -> String {
+        self.line_with(if masked { Masking::All } else { Masking::Nothing })
+    }
+
+    fn line_with(&self, masking: Masking) -> String {
+        let masked = masking != Masking::Nothing;
         let word = |text: &String| quote(text).into_owned();
+        let value = |text: &String| if masking == Masking::All { word(&mask::masked(text)) } else { word(text) };
         let (head, rest): (String, Vec<String>) = match self {
             Self::Address { address, prefix, interface } => {
                 (format!("address {address}/{prefix}"), interface.iter().map(word).collect())
             }
             Self::Filesystem { device, directory, kind, options } => {
-                ("filesystem".into(), [device, directory].into_iter().chain(kind).chain(options).map(word).collect())
+                // Options that were written without a type before them are in its place.
+                let last = kind.iter().chain(options).map(value);
+                (format!("filesystem {} {}", value(device), word(directory)), last.collect())
             }
             Self::Unit(name) => return format!("unit {}", word(name)),
             Self::Exec(path) => return format!("exec {}", word(path)),
             Self::Ocf { agent, parameters } => {
-                let shown = |(name, value): &(String, String)| {
-                    format!("{name}={}", quote(if masked && is_like_secret(name) { MASK } else { value }))
+                let shown = |(name, text): &(String, String)| {
+                    let shown = if masked && is_like_secret(name) { quote(MASK).into_owned() } else { value(text) };
+                    format!("{name}={shown}")
                 };
                 (format!("ocf {}", word(agent)), parameters.iter().map(shown).collect())
             }
@@ -166,27 +207,58 @@ impl Part {
                 let mut is_secret = false;
                 let shown = |text: &String| {
                     let hidden = masked.then(|| without_secret(text, is_secret)).flatten();
-                    // `--password VALUE`, or `--password=VALUE`.
-                    is_secret = text.starts_with('-') && !text.contains('=') && is_like_secret(text);
-                    hidden.unwrap_or_else(|| word(text))
+                    is_secret = announces_secret(text);
+                    hidden.unwrap_or_else(|| value(text))
                 };
                 ("process".into(), words.iter().map(shown).collect())
             }
         };
         rest.iter().fold(head, |line, word| line + " " + word)
     }
+
+    /// Whether its line is shown with a mask.
+    pub(super) fn has_secrets(&self) -> bool {
+        self.line(true) != self.line(false)
+    }
+
+    /// A message about this part, such as an error of `mount` or of an agent, with the part's passwords masked.
+    pub fn without_secrets(&self, message: &str) -> String {
+        let mut message = message.to_owned();
+        match self {
+            Self::Filesystem { device, kind, options, .. } => {
+                for word in [device].into_iter().chain(kind).chain(options) {
+                    message = mask::remove_from(&message, word);
+                }
+            }
+            Self::Ocf { parameters, .. } => {
+                for (name, value) in parameters {
+                    let remove = if is_like_secret(name) { mask::remove_value } else { mask::remove_from };
+                    message = remove(&message, value);
+                }
+            }
+            Self::Process(words) => {
+                for (before, word) in words.iter().zip(words.iter().skip(1)) {
+                    let is_secret = announces_secret(before) && !word.starts_with('-');
+                    let remove = if is_secret { mask::remove_value } else { mask::remove_from };
+                    message = remove(&message, word);
+                }
+            }
+            Self::Address { .. } | Self::Unit(_) | Self::Exec(_) => {}
+        }
+        message
+    }
 }
 
-/// Whether the value of an agent's parameter of this name is for nobody's eyes.
-pub(super) fn is_like_secret(name: &str) -> bool {
-    let name = name.to_ascii_lowercase();
-    ["pass", "secret", "token", "key", "credential"].iter().any(|part| name.contains(part))
+/// Whether the argument after this one is a secret, as in `--password VALUE`.
+fn announces_secret(argument: &str) -> bool {
+    argument.starts_with('-') && !argument.contains('=') && is_like_secret(argument)
 }
 
 /// An argument of a program as it is shown, when it has a value that is for nobody's eyes.
 fn without_secret(text: &str, is_secret: bool) -> Option<String> {
     let name = text.split_once('=').map(|(name, _)| name).filter(|name| is_like_secret(name));
-    name.map(|name| format!("{name}={}", MASK)).or_else(|| is_secret.then(|| MASK.to_owned()))
+    let name = name.filter(|name| !is_secret && mask::secrets(name).is_empty());
+    name.map(|name| format!("{name}={MASK}")).or_else(|| is_secret.then(|| MASK.to_owned()))
 }
 
 /// Reads the words behind the keyword of a part. What is wrong comes with the number of its word, from 0; one more than there are is the end of the
@@ -357,6 +429,35 @@ mod tests {
         }
         assert_eq!(Program::from_lines("process"), None);
         assert_eq!(Program::Script("/a\nb".to_owned()).lines(), None);
+    }
+
+    #[test]
+    fn passwords_in_options_and_urls_are_masked_in_the_line_and_in_messages() {
+        for line in [
+            "filesystem //nas/share /srv cifs username=x,password=hunter2",
+            "filesystem //nas/share /srv username=x%hunter2",
+            "filesystem https://x:hunter2@nas/dav /srv davfs",
+            "ocf heartbeat:Filesystem options=username=x,password=hunter2",
+            "ocf heartbeat:mysql test_passwd=hunter2",
+            "process /bin/x --db=postgres://x:hunter2@db/web",
+            "process /bin/x -o user=x,password=hunter2",
+            "process /bin/x --token hunter2",
+        ] {
+            let program = parts(line).unwrap();
+            assert!(!program.to_string().contains("hunter2"), "{program}");
+            assert!(program.lines().unwrap().contains("hunter2"));
+            let Program::Parts(found) = program else { panic!("no parts") };
+            assert_eq!(found[0].without_secrets("bad option hunter2"), "bad option ********", "{line}");
+        }
+    }
+
+    #[test]
+    fn the_parts_of_a_daemon_that_masks_less_are_recognized() {
+        let program = parts("filesystem //n/s /srv cifs pass=x").unwrap();
+        assert!(
+            program.is_shown_as("filesystem //n/s /srv cifs \"pass=x\"") && program.is_shown_as(&program.to_string())
+        );
+        assert!(!program.is_shown_as("filesystem //n/t /srv cifs \"pass=x\""));
     }
 
     #[test]

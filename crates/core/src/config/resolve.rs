@@ -157,7 +157,15 @@ fn shared(file: &Section, section: &Section) -> Shared {
     let layers = Layers([None, Some(section), None, Some(file)]);
     let follows =
         |name: Name| file.has_lines && matches!(name, Name::RoleOnStart | Name::Friends) && layers.find(name).is_none();
-    Shared::of(&for_all(file, section), follows)
+    let resource = for_all(file, section);
+    let Resource { heartbeat_interval, complaint_count, lease, .. } = resource;
+    // 1.0.0-beta.1 divides the default lease among the witnesses in files without `node` lines, too.
+    let beta_lease = if file.has_lines || layers.find(Name::Lease).is_some() {
+        lease
+    } else {
+        default_lease(heartbeat_interval, complaint_count, watchers(section, file), resource.last_budget())
+    };
+    Shared::of(&resource, beta_lease, follows)
 }
 
 /// A resource as it is where no `on` section counts.
@@ -333,7 +341,9 @@ fn resource(section: &Section, layers: &Layers<'_>, file: &Section, cluster: Opt
     let exec = program(section, layers);
     let (stop_timeout, kill_timeout) = stop_and_kill(layers, exec.ends_at_once(), heartbeat_interval);
     let last_budget = kill_timeout.unwrap_or(stop_timeout);
-    let lease = default_lease(heartbeat_interval, complaint_count, watchers(section, file), last_budget);
+    // A file without `node` lines keeps complaint_count x heartbeat_interval, however many witnesses it has.
+    let witnesses = if file.has_lines { watchers(section, file) } else { 1 };
+    let lease = default_lease(heartbeat_interval, complaint_count, witnesses, last_budget);
     // A `stop` that needs its time makes the lease longer, instead of an error.
     let lease = if file.has_lines { lease.max(last_budget) } else { lease };
     let part = cluster.map(|cluster| cluster.part(section));
@@ -376,6 +386,8 @@ fn resource(section: &Section, layers: &Layers<'_>, file: &Section, cluster: Opt
         fence_required: layers.switch(Name::FenceRequired, false),
         fence_shared: layers.switch(Name::FenceShared, file.has_lines && layers.find(Name::Fence).is_some()),
         on_stop_failure: layers.get(Name::OnStopFailure, Value::try_as_stop_failure).unwrap_or(DEFAULT_ON_STOP_FAILURE),
+        // Files of 0.3 and 1.0.0-alpha.1 have neither `node` lines nor parts, and their services rely on the daemon's locale.
+        inherit_locale: layers.switch(Name::InheritLocale, !file.has_lines && !section.has_parts),
         notify: layers.path(Name::Notify),
         key: layers.key(),
         nodes: match cluster {

@@ -16,6 +16,8 @@ use super::Resource;
 use super::dump;
 use super::params::{Kind, Name, PARAMETERS, Parameter, Place};
 use super::program::Program;
+use super::words::show_duration;
+use crate::time::Duration;
 
 /// Settings of one resource that are compared; a peer that tells more is not listened to.
 pub const MAX_SHARED: usize = 32;
@@ -26,6 +28,10 @@ const MAX_VALUE: usize = 80;
 pub(crate) const DIGEST: &str = "digest ";
 /// By this name the lines of what a resource is made of are compared, together.
 pub(crate) const PARTS: &str = "parts";
+
+/// Ends the name of a setting that 1.0.0-beta.1 computes or shows differently for the same file. The plain name keeps that release's value, so
+/// that a mixed cluster reports no false difference. Nodes that both send the revised name compare it instead.
+const REVISED: &str = ".2";
 
 /// The settings and their values, in a fixed order, each followed by `END`. One text, which its copies share: a daemon keeps it for each resource and each node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -41,19 +47,29 @@ impl Shared {
     }
 
     /// Those of a resource in which no section `on NODE` was looked at. `follows`: what is another thing on each node, and not compared.
-    pub(super) fn of(resource: &Resource, follows: impl Fn(Name) -> bool) -> Self {
+    /// `beta_lease`: the lease that 1.0.0-beta.1 derives from the same file.
+    pub(super) fn of(resource: &Resource, beta_lease: Duration, follows: impl Fn(Name) -> bool) -> Self {
         let counted = PARAMETERS.iter().filter(|parameter| is_counted(parameter) && !follows(parameter.name));
         let mut pairs: Vec<(String, String)> = counted
             .map(|parameter| {
-                let value = dump::value(resource, parameter.name).unwrap_or_else(|| "none".to_owned());
+                let value = match parameter.name {
+                    Name::Lease => show_duration(beta_lease),
+                    name => dump::value(resource, name).unwrap_or_else(|| "none".to_owned()),
+                };
                 (parameter.word.to_owned(), shorten(value))
             })
             .collect();
         let mut nodes: Vec<&str> = resource.nodes.iter().map(String::as_str).collect();
         nodes.sort_unstable();
         pairs.push(("nodes".to_owned(), shorten(nodes.join(" "))));
+        pairs.push((format!("lease{REVISED}"), show_duration(resource.lease)));
         if let Program::Parts(_) = &resource.exec {
-            pairs.push((PARTS.to_owned(), shorten(resource.exec.to_string())));
+            let shown = resource.exec.to_string();
+            // The other form would reveal a password.
+            if shown == resource.exec.as_beta_shows_it() {
+                pairs.push((PARTS.to_owned(), shorten(shown.clone())));
+            }
+            pairs.push((format!("{PARTS}{REVISED}"), shorten(shown)));
         }
         Self::new(pairs)
     }
@@ -73,10 +89,16 @@ impl Shared {
 
     /// Those that differ: the name, the value here and the value there. What only one side knows, being of another version, is not counted.
     pub fn differences<'a>(&'a self, there: &'a Self) -> impl Iterator<Item = (&'a str, &'a str, &'a str)> {
-        self.iter().filter_map(|(name, here)| {
-            let (_, there) = there.iter().find(|(known, _)| *known == name)?;
-            (here != there).then_some((name, here, there))
+        self.iter().filter_map(move |(name, here)| {
+            let (_, theirs) = there.iter().find(|(known, _)| *known == name)?;
+            let differs = here != theirs && !(self.revises(name) && there.revises(name));
+            differs.then(|| (name.strip_suffix(REVISED).unwrap_or(name), here, theirs))
         })
+    }
+
+    /// Whether a revised form of the setting is present.
+    fn revises(&self, setting: &str) -> bool {
+        self.iter().any(|(name, _)| name.strip_suffix(REVISED) == Some(setting))
     }
 }
 
@@ -122,10 +144,37 @@ mod tests {
         let expected = vec![
             ("heartbeat_interval", "2s", "4s"),
             ("complaint_interval", "1m", "90s"),
-            ("lease", "6s", "12s"),
             ("stop_timeout", "2s", "4s"),
+            ("lease", "6s", "12s"),
         ];
         assert_eq!(found, expected);
+    }
+
+    fn of_beta(pairs: &[(&str, &str)]) -> Shared {
+        Shared::told(pairs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())))
+    }
+
+    #[test]
+    fn a_beta_node_with_the_same_file_sees_no_difference_in_the_default_lease() {
+        let file = "heartbeat_interval 1 complaint_count 12\nresource r { exec /r\n on a { remote b }\n on b { remote a }\n\
+            on w { remote a b }\n on x { remote a b } }";
+        let here = shared(file, "a");
+        assert_eq!(here.differences(&of_beta(&[("lease", "6s")])).count(), 0);
+        assert_eq!(here.differences(&of_beta(&[("lease", "7s")])).count(), 1);
+        assert_eq!(here.differences(&shared(&format!("lease 12\n{file}"), "b")).count(), 0);
+        let shorter = shared(&format!("lease 6\n{file}"), "b");
+        assert_eq!(here.differences(&shorter).collect::<Vec<_>>(), [("lease", "12s", "6s")]);
+    }
+
+    #[test]
+    fn the_password_of_a_mount_is_not_sent_and_makes_no_difference_to_a_beta_node() {
+        let of = |part: &str| shared(&format!("node a 192.0.2.1\nresource r {{\n{part}\n}}"), "a");
+        let here = of("filesystem //n/s /srv cifs pass=hunter2");
+        assert!(here.iter().all(|(_, value)| !value.contains("hunter2")), "{here:?}");
+        assert_eq!(here.differences(&of_beta(&[(PARTS, "filesystem //n/s /srv cifs \"pass=hunter2\"")])).count(), 0);
+        assert_eq!(here.differences(&of("unit web")).map(|(name, ..)| name).collect::<Vec<_>>(), [PARTS]);
+        assert_eq!(of("unit db").differences(&of("unit web")).count(), 1);
+        assert!(here.iter().count() <= MAX_SHARED, "a peer would drop the last settings");
     }
 
     #[test]

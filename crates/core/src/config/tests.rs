@@ -114,6 +114,7 @@ resource r {
 	fence_required off
 	fence_shared off
 	on_stop_failure log
+	inherit_locale on
 	on a {
 		remote none
 		priority 100
@@ -150,24 +151,27 @@ fn lease_and_stop_timeout_follow_the_heartbeat() {
     }
 }
 
-/// In hastmon 0.3 each of them complained.
 #[test]
-fn the_lease_is_shorter_where_several_nodes_only_watch() {
-    let lease = |count: u32, watches: &str, roles: &str| {
-        let text = format!(
-            "complaint_count {count}\nresource r {{ exec /x\n on a {{ remote b }}\n on b {{ remote a }}\n\
-             on c {{ remote {watches} }}\n on d {{ remote {watches} }}\n on e {{ remote {watches} }}\n }}\n{roles}"
-        );
-        let outcome = load(&text, &NodeName::new("a").unwrap());
-        outcome.config.unwrap_or_else(|| panic!("{:?}", outcome.diagnostics)).resources[0].lease.as_secs() / 10
+fn only_a_file_with_node_lines_divides_the_default_lease_among_its_witnesses() {
+    let lease = |text: &str| {
+        let text = format!("heartbeat_interval 1\ncomplaint_count 12\n{text}");
+        config_of(&text, "a").resources[0].lease.as_secs()
     };
-    assert_eq!([3, 6, 10, 30].map(|count| lease(count, "a b", "")), [3, 3, 3, 10], "nobody calls three of five");
-    assert_eq!([2, 10].map(|count| lease(count, "a b c d e", "")), [2, 10], "any may run it");
-    let watch = |node: &str| format!("on {node} {{ role_on_start watchdog }}\n");
-    assert_eq!(lease(10, "a b c d e", &(watch("c") + &watch("d"))), 5, "two by their role");
-    assert_eq!(lease(10, "a b", "role_on_start secondary\n"), 10);
-    // Whoever gave `stop` a time that complaint_count has room for keeps it.
-    assert_eq!([40, 100].map(|stop| lease(10, "a b", &format!("stop_timeout {stop}\n"))), [4, 10]);
+    let sections = "on a { remote b }\n on b { remote a }\n on w { remote a b }\n on x { remote a b }";
+    assert_eq!(lease(&format!("timeout 2\nresource r {{ exec /x\n {sections} }}")), 12);
+    let lines = "node a 192.0.2.1\nnode b 192.0.2.2\nwitness w 192.0.2.3\nwitness x 192.0.2.4";
+    assert_eq!(lease(&format!("{lines}\nresource r {{ exec /x }}")), 6);
+    assert_eq!(lease(&format!("{lines}\nresource r {{ exec /x stop_timeout 8 }}")), 8);
+}
+
+#[test]
+fn only_scripts_of_a_file_without_node_lines_inherit_the_locale_by_default() {
+    let inherits = |text: &str| config_of(text, "a").resources[0].inherit_locale;
+    assert!(inherits("resource r { exec /x on a { remote b } }"));
+    assert!(!inherits("inherit_locale off\nresource r { exec /x on a { remote b } }"));
+    assert!(!inherits("resource r { unit web\n on a { remote b } }"));
+    assert!(!inherits("node a 192.0.2.1\nresource r { exec /x }"));
+    assert!(inherits("node a 192.0.2.1\nresource r { exec /x inherit_locale on }"));
 }
 
 #[test]

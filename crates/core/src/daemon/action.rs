@@ -169,6 +169,9 @@ pub struct Probe {
     pub resource: String,
     /// What looks at it.
     pub exec: Program,
+    /// The script keeps the daemon's locale.
+    #[serde(default)]
+    pub inherit_locale: bool,
     /// How long the call may take.
     pub limit: Duration,
     /// The role here.

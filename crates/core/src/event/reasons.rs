@@ -164,6 +164,9 @@ pub enum RoleReason {
         /// For how long.
         #[serde(rename = "silent_for_ms", with = "as_ms")]
         silent_for: Duration,
+        /// How many complaints there were. They did not decide.
+        #[serde(default)]
+        complaints: u32,
     },
     /// The lease was given back, and no other node is primary.
     #[error("taking over: the lease was given back")]
@@ -173,6 +176,9 @@ pub enum RoleReason {
     Fenced {
         /// Which node that was.
         node: String,
+        /// How many complaints there were. They did not decide.
+        #[serde(default)]
+        complaints: u32,
     },
     /// The primary gave up.
     #[error("{}", gave_up(.0))]

@@ -59,6 +59,24 @@ fn an_event_is_the_same_after_its_way_through_json_and_tells_lengths_of_time_in_
 }
 
 #[test]
+fn a_takeover_after_a_dead_host_has_the_members_that_readers_of_each_release_look_for() {
+    for (reason, member, value) in [
+        (
+            RoleReason::NoPrimary { silent_for: Duration::from_secs(3), complaints: 2 },
+            "no_primary/silent_for_ms",
+            json!(3000.0),
+        ),
+        (RoleReason::Fenced { node: "a".to_string(), complaints: 2 }, "fenced/node", json!("a")),
+    ] {
+        let event = Event::RoleChanged { old: Role::Secondary, new: Role::Primary, reason };
+        let json = serde_json::to_value(&event).unwrap();
+        assert_eq!(json.pointer(&alloc::format!("/detail/reason/{member}")), Some(&value), "{json}");
+        assert_eq!(json.pointer("/detail/reason/takeover"), Some(&json!({ "complaints": 2 })), "{json}");
+        assert_eq!(serde_json::from_str::<Event>(&serde_json::to_string(&event).unwrap()).unwrap(), event);
+    }
+}
+
+#[test]
 fn a_hook_that_did_its_work_is_told_to_those_alone_who_look_for_a_fault() {
     let level = |hook, code| {
         let outcome = Outcome::Ended(Exit::Code(code));

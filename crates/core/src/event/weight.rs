@@ -95,7 +95,7 @@ impl Event {
             // It complains at each heartbeat, and one line is enough for who reads the log.
             Self::Complaining { count } if *count > 1 => Level::Debug,
             // With the lease nothing follows from them.
-            Self::ComplaintHeard { count, threshold: 0, .. } if *count > 1 => Level::Debug,
+            Self::ComplaintHeard { count, is_advisory: true, .. } if *count > 1 => Level::Debug,
             Self::Complaining { .. } | Self::ComplaintHeard { .. } => Level::Warning,
             Self::StrangerRefused { .. } | Self::CallerRefused { .. } => Level::Warning,
             Self::WorkerDied { .. } | Self::WorkerStuck { .. } | Self::WorkerNotStarted { .. } => Level::Warning,

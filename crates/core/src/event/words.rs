@@ -33,8 +33,8 @@ pub(super) const fn what_is_left(is_last: bool) -> &'static str {
 }
 
 /// What complaints lead to.
-pub(super) fn of_complaints(threshold: u32, stays: Option<StaysSecondary>) -> String {
-    let needed = if threshold > 0 { format!("; a takeover needs more than {threshold}") } else { String::new() };
+pub(super) fn of_complaints(threshold: u32, is_advisory: bool, stays: Option<StaysSecondary>) -> String {
+    let needed = if is_advisory { String::new() } else { format!("; a takeover needs more than {threshold}") };
     needed + &stays.map_or(String::new(), |why| format!("; staying secondary: {why}"))
 }
 

@@ -103,6 +103,7 @@ impl Supervisor {
         let probe = Arc::new(Probe {
             resource: self.settings.name.clone(),
             exec: self.program().clone(),
+            inherit_locale: self.settings.inherit_locale,
             limit: self.script_settings().status_timeout,
             role: self.role,
             epoch: routine.lease.as_ref().map(|held| held.ask.epoch),

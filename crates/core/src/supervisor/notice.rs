@@ -220,10 +220,11 @@ impl Supervisor {
 
     /// Why it has won the lease.
     pub(super) fn why_won(&self, now: Instant) -> RoleReason {
+        let complaints = self.complaints(now);
         match &self.notice.freed {
             Some((_, Freed::Released)) => RoleReason::LeaseReleased,
-            Some((_, Freed::Fenced(node))) => RoleReason::Fenced { node: node.clone() },
-            None => RoleReason::NoPrimary { silent_for: now.since(self.notice.since) },
+            Some((_, Freed::Fenced(node))) => RoleReason::Fenced { node: node.clone(), complaints },
+            None => RoleReason::NoPrimary { silent_for: now.since(self.notice.since), complaints },
         }
     }
 }

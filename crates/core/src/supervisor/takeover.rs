@@ -39,13 +39,13 @@ impl Supervisor {
             return;
         }
         let count = self.complaints.within(cx.now, self.settings.complaint_interval);
-        let threshold = if self.is_legacy() { self.settings.complaint_count } else { 0 };
+        let (threshold, is_advisory) = (self.settings.complaint_count, !self.is_legacy());
         let wish = self.wish(cx.now);
         let stays = match wish {
             Wish::Stays(why) => Some(why),
             _ => None,
         };
-        self.event(cx, Event::ComplaintHeard { from, count, threshold, stays });
+        self.event(cx, Event::ComplaintHeard { from, count, threshold, is_advisory, stays });
         if cx.may_complain() {
             self.in_role(cx, Tenure::on_complaint);
         }

@@ -155,10 +155,11 @@ impl List {
         if is_so { self.with_u8(name, 1) } else { self }
     }
 
-    /// Appends a string.
+    /// Appends a string. The wire cannot carry a NUL, so that is replaced: a missing text could hide a failure from the receiver.
     #[must_use]
     pub fn with_str(self, name: &str, text: &str) -> Self {
-        self.with(name, Value::Str(text.into()))
+        let text = if text.contains('\0') { text.replace('\0', "\u{fffd}").into() } else { text.into() };
+        self.with(name, Value::Str(text))
     }
 
     /// Appends a pair. One that has no form on the wire (a name of more than 254 bytes, a NUL in a text, an empty
@@ -553,13 +554,19 @@ mod tests {
     }
 
     #[test]
+    fn a_text_with_a_nul_still_arrives() {
+        let list = List::decode(&List::new().with_str("c", "d\0e").encode()).unwrap();
+        assert_eq!(list.str("c"), Some("d\u{fffd}e"));
+    }
+
+    #[test]
     fn what_the_wire_cannot_carry_is_left_out() {
         let long = "n".repeat(254);
         let list = List::new()
             .with_u8(&long, 1)
             .with_u8(&(long.clone() + "n"), 2)
             .with_u8("a\0b", 3)
-            .with_str("c", "d\0e")
+            .with("c", Value::Str("d\0e".into()))
             .with_u8s("f", &[]);
         assert_eq!(list.pairs().collect::<Vec<_>>(), [(long.as_str(), &Value::U8(1))]);
     }

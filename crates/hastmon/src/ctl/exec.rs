@@ -14,7 +14,7 @@ use tokio::net::unix::pipe;
 
 use crate::os::{clock, process};
 use crate::parts::AFTER_TRIAL;
-use crate::script::{exit_of, group_of, prepare, why_not_started};
+use crate::script::{exit_of, group_of, prepare, printable, why_not_started};
 
 /// An event that no version of hastmon will have.
 const NO_EVENT: &str = "no-such-event";
@@ -78,8 +78,13 @@ async fn call_once(resource: &Resource, node: &str, event: &str, limit: Duration
     let is_of_parts = matches!(resource.exec, Program::Parts(_));
     let (reader, writer) = io::pipe()?;
     let mut output = pipe::Receiver::from_owned_fd(reader.into())?;
-    let mut command =
-        prepare((&resource.exec, &resource.name), node, Role::Init, (event, limit), "hastmonctl tries the script")?;
+    let mut command = prepare(
+        (&resource.exec, &resource.name, resource.inherit_locale),
+        node,
+        Role::Init,
+        (event, limit),
+        "hastmonctl tries the script",
+    )?;
     command.env(MARK, std::process::id().to_string());
     command.arg(event).arg(&resource.name).stdout(writer.try_clone()?).stderr(writer);
     let began = clock::now();
@@ -125,7 +130,7 @@ async fn call_once(resource: &Resource, node: &str, event: &str, limit: Duration
     let drained =
         tokio::time::timeout(OUTPUT_TIME, async { while is_open && read_some(&mut output, &mut text).await {} });
     let holds_output = drained.await.is_err();
-    Ok(Ran { timed_out, output: String::from_utf8_lossy(&text).into_owned(), holds_output, ..ran })
+    Ok(Ran { timed_out, output: printable::text(&String::from_utf8_lossy(&text)), holds_output, ..ran })
 }
 
 /// Reads what there is; says whether there may be more.

@@ -4,6 +4,7 @@ use hastmon_core::types::Role;
 use hastmon_core::wire::reply::{Entry, ResourceStatus};
 
 use crate::ctl::view;
+use crate::script::printable;
 
 /// What is said, and with which exit code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -32,7 +33,7 @@ pub(crate) fn line(found: Result<&[Entry<ResourceStatus>], &str>) -> (String, u8
         Ok(entries) => judge(entries),
     };
     // What stands behind it is the plugin's figures.
-    let text = text.replace('|', "/");
+    let text = printable::line(&text).replace('|', "/");
     (format!("{}: {text}\n", verdict.as_str()), verdict as u8)
 }
 
@@ -41,6 +42,14 @@ fn judge(entries: &[Entry<ResourceStatus>]) -> (Verdict, String) {
         entries.iter().filter(|entry| entry.outcome.is_err()).map(|entry| entry.resource.as_str()).collect();
     if !unknown.is_empty() {
         return (Verdict::Unknown, format!("no resource of this node: {}", unknown.join(", ")));
+    }
+    // The troubles are in the detail. Without it, having none proves nothing.
+    let lacks_detail = |entry: &&Entry<ResourceStatus>| matches!(&entry.outcome, Ok(status) if status.detail.is_none());
+    if let Some(Entry { resource, .. }) = entries.iter().find(lacks_detail) {
+        return (
+            Verdict::Unknown,
+            format!("the daemon's reply about {resource} is incomplete (hastmonctl status {resource})"),
+        );
     }
     let view::Summary { counts, mut troubles } = view::summarize(entries.iter());
     troubles.extend(entries.iter().filter_map(off_and_unheard));
@@ -79,6 +88,13 @@ mod tests {
         let unknown = Entry { outcome: Err(1), ..web(&[]) };
         assert_eq!(line(unknown), ("UNKNOWN: no resource of this node: web\n".to_string(), 3));
         assert_eq!(super::line(Err("it is\noff")), ("CRITICAL: it is off\n".to_string(), 2));
+    }
+
+    #[test]
+    fn an_incomplete_reply_is_never_ok() {
+        let mut entry = entry("web", State::Run, Some("a"), &[]);
+        entry.outcome.as_mut().unwrap().detail = None;
+        assert_eq!(line(Ok(&[entry])).1, 3);
     }
 
     #[test]

@@ -26,7 +26,7 @@ use crate::ipc::watched;
 use crate::os::clock;
 use crate::os::realtime::Starter;
 use crate::parts::{CHECK, ROOM};
-use crate::script::{group_of, prepare};
+use crate::script::{group_of, prepare, printable};
 
 /// So often is looked at what stands by: a disk or a unit does not go within moments.
 const LOOK_EVERY: Duration = Duration::from_secs(60);
@@ -182,7 +182,8 @@ async fn lack_room(starter: &Starter, subjects: &[Subject]) -> io::Result<BTreeS
         return Ok(BTreeSet::new());
     }
     let reason = "hastmon keeps room for what programs print";
-    let mut command = prepare((&Program::Parts([].into()), ""), "", Role::Primary, (ROOM, LONGEST_LOOK), reason)?;
+    let mut command =
+        prepare((&Program::Parts([].into()), "", false), "", Role::Primary, (ROOM, LONGEST_LOOK), reason)?;
     command.arg(ROOM).args(words);
     let output = run(starter, command).await?.ok_or(io::ErrorKind::TimedOut)?;
     Ok(String::from_utf8_lossy(&output.stdout).lines().map(str::to_owned).collect())
@@ -214,12 +215,12 @@ pub(super) async fn faults_of_new(starter: &Starter, config: &Config, in_force: 
 async fn look(starter: &Starter, subject: &Subject) -> io::Result<Result<(), String>> {
     let Subject { resource, exec, node, role } = subject;
     let reason = "hastmon looks whether its parts could work on this node";
-    let mut command = prepare((exec, resource), node, *role, (CHECK, LONGEST_LOOK), reason)?;
+    let mut command = prepare((exec, resource, false), node, *role, (CHECK, LONGEST_LOOK), reason)?;
     command.args([CHECK, resource]);
     let Some(output) = run(starter, command).await? else {
         return Ok(Err(format!("a look at its parts has not ended after {LONGEST_LOOK:?}: does a disk hang?")));
     };
-    let said = String::from_utf8_lossy(&output.stdout).lines().collect::<Vec<_>>().join("; ");
+    let said = printable::lines(&output.stdout).join("; ");
     match output.status.code() {
         Some(0) => Ok(Ok(())),
         Some(1) if !said.is_empty() => Ok(Err(said)),

@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use crate::file_name::beside;
 use crate::os::clock;
 use crate::os::file::open_own;
+use crate::script::adopted;
 
 /// This holds several minutes of a `stop` that fails; the file is in memory, as a rule.
 const MOST_BYTES: u64 = 64 << 10;
@@ -61,7 +62,7 @@ pub(crate) fn take(lock: &Path) -> Vec<(Instant, Event)> {
     }
     let now = clock::now();
     let unix_now_ms = clock::unix_time_ms(now);
-    let lines = text.split(|byte| *byte == b'\n').filter_map(|line| serde_json::from_slice::<Noted>(line).ok());
+    let lines = text.split(|byte| *byte == b'\n').filter_map(adopted::from_json::<Noted>);
     lines.map(|noted| (now - Duration::from_millis(unix_now_ms.saturating_sub(noted.unix_ms)), noted.event)).collect()
 }
 

@@ -246,8 +246,13 @@ impl Scripts {
     fn command(&self, guardian: &Guardian, call: &Call, mark: Option<&str>) -> io::Result<(Command, Option<OwnedFd>)> {
         let (resource, limit) = (guardian.resource(), guardian.limit_of(call.hook));
         let (output, writer) = self.output(resource)?;
-        let mut command =
-            prepare((&resource.exec, &resource.name), &self.node, self.role, (call.hook.name(), limit), &call.reason)?;
+        let mut command = prepare(
+            (&resource.exec, &resource.name, resource.inherit_locale),
+            &self.node,
+            self.role,
+            (call.hook.name(), limit),
+            &call.reason,
+        )?;
         command
             .args(call.hook.arguments(&resource.name))
             .envs(guardian.epoch().map(|epoch| ("HASTMON_EPOCH", epoch.to_string())))

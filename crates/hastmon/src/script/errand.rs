@@ -7,7 +7,7 @@ use rustix::process::{Signal, kill_process_group};
 use tokio::io::AsyncReadExt;
 use tokio::process::{Child, ChildStderr};
 
-use super::{group_of, how_ended};
+use super::{group_of, how_ended, printable};
 
 /// Bytes of what it says on standard error that are told with its failure.
 const MAX_SAID: usize = 1024;
@@ -31,7 +31,7 @@ pub(crate) async fn end<Why>(mut child: Child, cut: impl Future<Output = Why>) -
     let mut last = [0; MAX_SAID];
     let read = errors.map_or(0, |errors| rustix::io::read(&errors, &mut last).unwrap_or(0));
     said.extend(last.iter().take(read.min(MAX_SAID - said.len())));
-    (ended, String::from_utf8_lossy(&said).lines().map(ToString::to_string).collect())
+    (ended, printable::lines(&said))
 }
 
 /// Reads all that it says, and keeps the beginning.

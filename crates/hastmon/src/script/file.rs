@@ -8,6 +8,8 @@ use std::path::Path;
 use rustix::fs::{Access, access};
 use rustix::io::Errno;
 
+use super::printable;
+
 /// How much of a script is looked at, in bytes. Editors save all lines in the same way.
 const MAX_READ: u64 = 64 << 10;
 /// What programs begin with (ELF): the kernel runs them without a first line.
@@ -92,7 +94,7 @@ fn fault_of(text: &[u8], exists: impl Fn(&str) -> bool) -> Option<Fault> {
     }
     let line = command.split(|byte| *byte == b'\n').next().unwrap_or_default();
     let interpreter = String::from_utf8_lossy(line).split_ascii_whitespace().next().unwrap_or_default().to_string();
-    (!exists(&interpreter)).then_some(Fault::NoInterpreter(interpreter))
+    (!exists(&interpreter)).then(|| Fault::NoInterpreter(printable::line(&interpreter)))
 }
 
 /// Which file, what the system says, and what to look at.

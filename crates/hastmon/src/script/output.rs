@@ -11,6 +11,8 @@ use hastmon_core::failures::{is_fault_of, names_of_parts};
 use hastmon_core::hooks::Hook;
 use tokio::net::unix::pipe;
 
+use super::printable;
+
 /// Lines of one call that go to the log. What a script prints beyond is read and counted, so that it need not wait, but nobody reads
 /// thousands of lines at night.
 const MAX_LINES: u64 = 100;
@@ -149,14 +151,19 @@ impl Lines {
         }
     }
 
+    /// The current line, sanitized.
+    fn text(&self) -> String {
+        printable::line(&String::from_utf8_lossy(&self.line))
+    }
+
     fn end_line(&mut self) {
         if self.tail.len() == TAIL_LINES {
             self.tail.pop_front();
         }
-        let line = clipped(&self.line);
+        let text = self.text();
+        let line = clipped(&text);
         let is_known = self.before.contains(&line);
         self.tail.push_back(line);
-        let text = String::from_utf8_lossy(&self.line).into_owned();
         self.line.clear();
         let cut = if std::mem::take(&mut self.cut) { " [...]" } else { "" };
         if is_known || is_fault_of(&self.told_at_end, &text) {
@@ -175,7 +182,7 @@ impl Lines {
 
     /// The last lines, and what stands on one that has no end yet.
     fn tail(&self) -> Vec<String> {
-        let open = (!self.line.is_empty()).then(|| clipped(&self.line));
+        let open = (!self.line.is_empty()).then(|| clipped(&self.text()));
         let all: Vec<String> = self.tail.iter().cloned().chain(open).collect();
         all.into_iter().rev().take(TAIL_LINES).rev().collect()
     }
@@ -193,8 +200,8 @@ impl Lines {
     }
 }
 
-fn clipped(line: &[u8]) -> String {
-    String::from_utf8_lossy(line.get(..TAIL_LINE).unwrap_or(line)).into_owned()
+fn clipped(line: &str) -> String {
+    line.char_indices().take_while(|(at, c)| at + c.len_utf8() <= TAIL_LINE).map(|(_, c)| c).collect()
 }
 
 #[cfg(test)]
@@ -224,6 +231,16 @@ mod tests {
         writeln!(writer, "unit web: does not start\nother words").unwrap();
         drop(writer);
         assert_eq!((output.tail().len(), output.lines.borrow().told), (2, 1));
+    }
+
+    #[test]
+    fn the_last_lines_are_printable_and_bounded_whatever_is_printed() {
+        let (output, mut writer) = output();
+        writer.write_all(b"bad \0 magic\x1b[0m\r\n").unwrap();
+        writer.write_all(&[0xff; 4 * MAX_LINE]).unwrap();
+        let tail = output.tail();
+        assert_eq!(tail[0], "bad \\u{0} magic");
+        assert!(!tail[1].is_empty() && tail[1].len() <= TAIL_LINE);
     }
 
     fn output() -> (Output, io::PipeWriter) {

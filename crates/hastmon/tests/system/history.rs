@@ -53,8 +53,9 @@ fn a_takeover_is_told_on_all_nodes_with_its_reason_votes_hooks_and_commands() {
 
     waits_for(&lab, "b", "role_changed", |change| {
         change["reason"]["no_primary"]["silent_for_ms"].as_f64() >= Some(3_000.0)
+            && change["reason"]["takeover"]["complaints"].is_u64()
     });
-    waits_for(&lab, "b", "complaint_heard", |_| true);
+    waits_for(&lab, "b", "complaint_heard", |heard| heard["threshold"].as_u64() > Some(0));
     waits_for(&lab, "b", "peer_gone", |gone| gone["node"] == "a");
     waits_for(&lab, "w", "complaining", |_| true);
     waits_for(&lab, "w", "vote_freed", |freed| freed["holder"] == "a" && freed["why"] == "expired");

@@ -409,12 +409,35 @@ fn output_that_is_no_text_becomes_lines_of_text() {
     start_primary(&lab);
     lab.wait_status("a", "primary", "run");
     logged(&lab, "a", "start: second");
-    logged(&lab, "a", "start: a\\u{0}b\\u{1b}[31mred\\r\u{fffd}\u{fffd}");
+    logged(&lab, "a", "start: a\\u{0}bred\\r\u{fffd}\u{fffd}");
     logged(&lab, "a", "start: \\u{202e}evil");
     let bytes = fs::read(lab.log_path("a")).unwrap();
     let text = String::from_utf8(bytes).expect("the log is text, whatever a script prints");
     assert!(!text.chars().any(|c| c.is_control() && c != '\n'), "no control character gets through");
     assert!(text.lines().all(|line| line.starts_with('[')), "no line is forged");
+}
+
+#[test]
+fn a_nul_in_the_output_of_a_failed_start_does_not_hide_the_failure() {
+    let lab = alone().set("attempts", "1000").loopback();
+    lab.before("a", "start", "printf 'bad magic \\000 in header\\n'; exit 1");
+    start_primary(&lab);
+    wait_for("status shows the output", || lab.ctl("a", &["status", "--json"]).stdout.contains("in header"));
+    let probe = lab.ctl("a", &["status", "--probe"]);
+    assert!(probe.code != 0 && !probe.stdout.contains('\0'), "{probe:?}");
+    assert_eq!(lab.ctl("a", &["explain", "res"]).code, 0);
+}
+
+#[test]
+fn a_script_has_the_locale_of_the_daemon_unless_inherit_locale_is_off() {
+    for (plan, expected) in [(alone(), "POSIX\n"), (alone().set("inherit_locale", "off"), "C\n")] {
+        let lab = plan.loopback();
+        lab.before("a", "start", "echo $LC_ALL >$dir/locale");
+        lab.start_under("a", &["env", "LC_ALL=POSIX"]);
+        lab.role("a", "primary");
+        lab.wait_status("a", "primary", "run");
+        assert_eq!(fs::read_to_string(lab.node_dir("a").join("locale")).unwrap(), expected);
+    }
 }
 
 // Scripts that die
@@ -519,7 +542,6 @@ fn a_hook_has_the_environment_of_the_daemon_and_variables_of_its_own() {
         "HASTMON_RESOURCE",
         "HASTMON_ROLE",
         "HASTMON_TIMEOUT",
-        "LC_ALL",
         "PATH",
         mark,
     ];

@@ -22,7 +22,7 @@ pub(crate) fn ends(config: &Config, name: &str, status: &ResourceStatus) -> Opti
     match config.resource(name) {
         None => Some(Ends::Removed),
         Some(new) => {
-            (new.exec.to_string() != status.exec).then_some(Ends::Changed { is_paused: detail.pause.is_some() })
+            (!new.exec.is_shown_as(&status.exec)).then_some(Ends::Changed { is_paused: detail.pause.is_some() })
         }
     }
 }
@@ -70,7 +70,7 @@ fn added(name: &str, new: &str, nodes: usize) -> String {
 /// A resource that is new in the file and runs the same.
 fn renamed<'a>(config: &'a Config, entries: &[Entry<ResourceStatus>], exec: &str) -> Option<&'a Resource> {
     let is_new = |resource: &&Resource| entries.iter().all(|entry| entry.resource != resource.name);
-    config.resources.iter().filter(is_new).find(|resource| resource.exec.to_string() == exec)
+    config.resources.iter().filter(is_new).find(|resource| resource.exec.is_shown_as(exec))
 }
 
 fn removed(file: &str, name: &str, renamed: Option<&Resource>) -> String {

@@ -22,6 +22,7 @@ use crate::door;
 use crate::guardian::remove_harmless_note;
 use crate::ipc::FromWorker;
 use crate::os::pidfile::Pidfile;
+use crate::script::adopted;
 
 /// A process that dies may close its channel a moment before its lock. That is looked at so often,
 const LOOK_EVERY: Duration = Duration::from_millis(2);
@@ -93,12 +94,14 @@ impl Life {
                 first_word.notify_one();
                 let Ok(room) = self.news.reserve().await else { break };
                 match message {
-                    FromWorker::Dated(at, account) => room.send(News::Account(self.id, at, account)),
-                    FromWorker::Account(account) => room.send(News::Account(self.id, crate::os::clock::now(), account)),
+                    FromWorker::Dated(at, account) => room.send(News::Account(self.id, at, adopted::account(account))),
+                    FromWorker::Account(account) => {
+                        room.send(News::Account(self.id, crate::os::clock::now(), adopted::account(account)))
+                    }
                     FromWorker::Event(at, text) => {
                         // One of another version is in the log alone.
-                        let event =
-                            serde_json::from_str(&text).unwrap_or_else(|_| Box::new(Event::EventsLost { count: 1 }));
+                        let event = adopted::from_json(text.as_bytes())
+                            .unwrap_or_else(|| Box::new(Event::EventsLost { count: 1 }));
                         room.send(News::Told { resource: self.line.resource.clone(), at, event });
                     }
                     FromWorker::Farewell(last) => parting = Some(last),

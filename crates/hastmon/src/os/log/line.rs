@@ -62,7 +62,7 @@ impl Write for Line {
 }
 
 /// Control characters (C0, DEL, C1), and what changes the order or the end of a line without being one.
-fn is_deceptive(character: char) -> bool {
+pub(crate) fn is_deceptive(character: char) -> bool {
     character.is_control()
         || matches!(character, '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }

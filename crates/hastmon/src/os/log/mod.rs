@@ -6,7 +6,7 @@
 //! connected stderr to its journal, a line there begins with its severity, too (sd-daemon(3)), and a loop in the foreground logs as in the background.
 
 mod line;
-pub(crate) use line::{clean, format as format_line};
+pub(crate) use line::{clean, format as format_line, is_deceptive};
 
 mod queue;
 mod syslog;

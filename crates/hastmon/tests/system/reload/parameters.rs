@@ -15,7 +15,7 @@ struct Case {
 }
 
 /// Parameters that have tests of their own below or, those of the lease and of turns, beside the tests of what they are for.
-const ELSEWHERE: [&str; 20] = [
+const ELSEWHERE: [&str; 21] = [
     "hardware_watchdog",
     "auto_takeover",
     "max_hooks",
@@ -36,6 +36,7 @@ const ELSEWHERE: [&str; 20] = [
     "fence_required",
     "fence_shared",
     "on_stop_failure",
+    "inherit_locale",
 ];
 
 #[expect(clippy::too_many_lines, reason = "a list")]

@@ -1,0 +1,70 @@
+//! Sanitizes the script output in what a worker reports. A worker of an earlier release, which the daemon may have adopted, passes it on as the
+//! script printed it.
+
+use hastmon_core::guardian::{Account, Deed};
+use hastmon_core::hooks::{Exit, Outcome};
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+
+use super::printable;
+
+/// The report with printable texts.
+pub(crate) fn account(mut account: Account) -> Account {
+    for deed in &mut account.deeds {
+        let Deed::Finished(finished, output) = deed else { continue };
+        output.iter_mut().for_each(|line| *line = printable::line(line));
+        if let Outcome::Ended(Exit::NotStarted(why)) = &mut finished.outcome {
+            *why = printable::line(why);
+        }
+    }
+    account
+}
+
+/// Parses JSON, such as an event, and makes each string in it printable.
+pub(crate) fn from_json<T: DeserializeOwned>(json: &[u8]) -> Option<T> {
+    // Plain ASCII without an escape holds no control character.
+    if json.iter().all(|byte| matches!(byte, b' '..=b'~') && *byte != b'\\') {
+        return serde_json::from_slice(json).ok();
+    }
+    let mut value = serde_json::from_slice(json).ok()?;
+    sanitize(&mut value);
+    serde_json::from_value(value).ok()
+}
+
+fn sanitize(value: &mut Value) {
+    match value {
+        Value::String(text) => *text = printable::text(text),
+        Value::Array(values) => values.iter_mut().for_each(sanitize),
+        Value::Object(members) => members.values_mut().for_each(sanitize),
+        Value::Null | Value::Bool(_) | Value::Number(_) => {}
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use hastmon_core::event::Event;
+    use hastmon_core::hooks::{Finished, Hook};
+
+    use super::*;
+
+    #[test]
+    fn raw_output_is_sanitized_in_reports_and_in_events() {
+        let (hook, outcome, took) = (Hook::Start, Outcome::Ended(Exit::Code(1)), Duration::ZERO);
+        let report = |line: &str| {
+            let finished = Finished { hook, outcome: outcome.clone(), took };
+            Account { deeds: vec![Deed::Finished(finished, vec![line.to_string()])], ..Account::default() }
+        };
+        let event = |line: &str| Event::HookEnded {
+            hook,
+            outcome: outcome.clone(),
+            took,
+            output: vec![line.to_string()],
+            parts: Vec::new(),
+        };
+        let (raw, clean) = ("a\0\x1b[31mb", "a\\u{0}b");
+        assert_eq!(account(report(raw)), report(clean));
+        assert_eq!(from_json(&serde_json::to_vec(&event(raw)).unwrap()), Some(event(clean)));
+    }
+}
