@@ -1,11 +1,14 @@
 //! The files of a configuration: the one that is named, and what it includes. Reads them; what they mean, and which are wanted, is decided by
 //! [`Files`].
 
+use std::collections::HashSet;
+use std::fs::{self, Metadata};
 use std::io;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use glob::{MatchOptions, Pattern};
-use hastmon_core::config::{Files, Include};
+use hastmon_core::config::{Files, Include, MAX_FILE_LEN, MAX_FILES};
 use zeroize::Zeroizing;
 
 use crate::text_file;
@@ -14,48 +17,149 @@ use crate::text_file;
 const MATCH: MatchOptions =
     MatchOptions { case_sensitive: true, require_literal_separator: true, require_literal_leading_dot: true };
 
+/// Device and inode: the same for every path to one file.
+type Identity = (u64, u64);
+
+fn identity(file: &Metadata) -> Identity {
+    (file.dev(), file.ino())
+}
+
 /// Reads all of them.
 ///
 /// # Errors
 /// The first one cannot be read. What is wrong with another is told with its place in the file that includes it.
 pub(crate) fn read(path: &Path) -> io::Result<Files> {
-    let mut files = Files::new(&path.to_string_lossy(), text_file::read(path)?);
-    while let Some(include) = files.next_include() {
-        match find(&files, &include).and_then(|paths| paths.into_iter().map(read_one).collect::<Result<Vec<_>, _>>()) {
-            Ok(found) => files.found(&include, found),
-            Err(why) => files.failed(&include, why),
+    let files = Files::new(&path.to_string_lossy(), text_file::read(path)?);
+    let mut reader = Reader {
+        seen: fs::metadata(path).iter().map(identity).collect(),
+        patterns: HashSet::new(),
+        room: MAX_FILE_LEN.saturating_sub(files.length()),
+        files,
+    };
+    while let Some(include) = reader.files.next_include() {
+        match reader.answer(&include) {
+            Ok(found) => reader.files.found(&include, found),
+            Err(why) => reader.files.failed(&include, why),
         }
     }
-    Ok(files)
+    Ok(reader.files)
 }
 
-/// The files that an `include` means. One that is there already is no error where it is not named: `include /etc/hastmon/*.conf` may stand in one
-/// of them.
-fn find(files: &Files, include: &Include) -> Result<Vec<PathBuf>, String> {
-    let path = Path::new(&include.by).parent().unwrap_or(Path::new("/")).join(&include.path);
-    if !include.path.contains('*') {
-        let is_new = !files.has(&path.to_string_lossy());
-        return if is_new { Ok(vec![path]) } else { Err("it is read already".to_string()) };
+struct Reader {
+    files: Files,
+    /// The files that have been read.
+    seen: HashSet<Identity>,
+    /// The patterns that have been expanded. Each of many files may hold the same one, which finds nothing new.
+    patterns: HashSet<PathBuf>,
+    /// How many more bytes of text may be read.
+    room: usize,
+}
+
+impl Reader {
+    /// The names and texts of the files that an `include` adds. The limits are checked before any of them is opened.
+    fn answer(&mut self, include: &Include) -> Result<Vec<(String, Zeroizing<String>)>, String> {
+        let directory = Path::new(&include.by).parent().unwrap_or(Path::new("/"));
+        let found = if include.path.contains('*') {
+            self.expand(directory, include)?
+        } else {
+            self.named(directory.join(&include.path), include)?.into_iter().collect()
+        };
+        if self.seen.len() > MAX_FILES {
+            return Err(too_many());
+        }
+        let bytes = found.iter().fold(0_u64, |sum, (_, file)| sum.saturating_add(file.len()));
+        if bytes > text_file::most_bytes(self.room) {
+            return Err(too_long());
+        }
+        found.into_iter().map(|(path, _)| self.read_one(&path)).collect()
     }
-    // Everything else in it is what it is.
-    let pattern: Vec<String> = path.to_string_lossy().split('*').map(Pattern::escape).collect();
-    let found = glob::glob_with(&pattern.join("*"), MATCH).map_err(|error| error.to_string())?;
-    let found = found.collect::<Result<Vec<_>, _>>().map_err(|error| error.to_string())?;
-    Ok(found.into_iter().filter(|path| path.is_file() && !files.has(&path.to_string_lossy())).collect())
+
+    /// The file of an `include` without a pattern, unless it adds nothing.
+    fn named(&mut self, path: PathBuf, include: &Include) -> Result<Option<(PathBuf, Metadata)>, String> {
+        let file = fs::metadata(&path).map_err(|error| format!("{}: {error}", path.display()))?;
+        if is_null(&file) {
+            return Ok(None);
+        }
+        if file.is_dir() {
+            return Err(format!(
+                "it is a directory; to read its files write {}",
+                Path::new(&include.path).join("*.conf").display()
+            ));
+        }
+        if !file.is_file() {
+            return Err(format!("{} is a pipe, a socket or a device, not a regular file", path.display()));
+        }
+        if self.seen.insert(identity(&file)) {
+            return Ok(Some((path, file)));
+        }
+        if self.files.has(&path.to_string_lossy()) {
+            return Err("it is read already".to_string());
+        }
+        self.files.skips(include, "this file is read already by another path, and is not read again".to_string());
+        Ok(None)
+    }
+
+    /// The new files that match a pattern. One that is read already is no mistake: `include /etc/hastmon/*.conf` may stand in one of them.
+    fn expand(&mut self, directory: &Path, include: &Include) -> Result<Vec<(PathBuf, Metadata)>, String> {
+        let whole = directory.join(&include.path);
+        if !self.patterns.insert(whole.clone()) {
+            return Ok(Vec::new());
+        }
+        // Only a `*` in the written path is special.
+        let written: Vec<String> = include.path.split('*').map(Pattern::escape).collect();
+        let pattern = Path::new(&Pattern::escape(&directory.to_string_lossy())).join(written.join("*"));
+        let paths = glob::glob_with(&pattern.to_string_lossy(), MATCH).map_err(|error| error.to_string())?;
+        let paths = paths.take(MAX_FILES + 1).collect::<Result<Vec<_>, _>>().map_err(|error| error.to_string())?;
+        if paths.len() > MAX_FILES {
+            return Err(too_many());
+        }
+        // An empty conf.d is normal, and hides nothing.
+        let is_empty = |directory: &Path| fs::read_dir(directory).is_ok_and(|mut entries| entries.next().is_none());
+        if paths.is_empty() && !whole.parent().is_some_and(is_empty) {
+            self.files.skips(include, format!("no file matches {}", whole.display()));
+        }
+        let mut found = Vec::new();
+        for path in paths {
+            match fs::metadata(&path) {
+                Ok(file) if file.is_file() => found.extend(self.seen.insert(identity(&file)).then_some((path, file))),
+                Ok(file) if is_null(&file) => {}
+                Ok(_) => {
+                    self.files.skips(include, format!("{} is not a regular file, and is not read", path.display()))
+                }
+                Err(error) => self.files.skips(include, format!("{} is not read: {error}", path.display())),
+            }
+        }
+        Ok(found)
+    }
+
+    fn read_one(&mut self, path: &Path) -> Result<(String, Zeroizing<String>), String> {
+        let name = path.to_string_lossy().into_owned();
+        // Where several are meant the message has to name the one.
+        let text = text_file::read_included(path, self.room).map_err(|error| format!("{name}: {error}"))?;
+        let room = self.room.checked_sub(text.len());
+        self.room = room.unwrap_or(0);
+        room.map(|_| (name, text)).ok_or_else(too_long)
+    }
 }
 
-fn read_one(path: PathBuf) -> Result<(String, Zeroizing<String>), String> {
-    let name = path.to_string_lossy().into_owned();
-    // Where several are meant the message has to name the one.
-    let text = text_file::read(&path).map_err(|error| format!("{name}: {error}"))?;
-    Ok((name, text))
+/// A link to /dev/null is a common way to switch a file off.
+fn is_null(file: &Metadata) -> bool {
+    !file.is_file() && fs::metadata("/dev/null").is_ok_and(|null| identity(&null) == identity(file))
+}
+
+fn too_many() -> String {
+    format!("there are more than {MAX_FILES} files")
+}
+
+fn too_long() -> String {
+    format!("the files together have more than {} KiB", MAX_FILE_LEN / 1024)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use hastmon_core::config::{NodeName, load_files};
-    use std::fs;
+    use std::os::unix::fs::symlink;
 
     /// What a configuration of these files says on node a: names of resources, or the messages.
     fn loaded(dir: &Path, files: &[(&str, &str)]) -> Result<String, String> {
@@ -88,6 +192,71 @@ mod tests {
             ("more/x", "resource three { }"),
         ];
         assert_eq!(loaded(dir.path(), &files), Ok("one two three last".to_string()));
+    }
+
+    /// The messages about main.conf with these lines after [`MAIN`].
+    fn messages(dir: &Path, lines: &str) -> String {
+        fs::write(dir.join("main.conf"), format!("{MAIN}resource main {{ }}\n{lines}")).unwrap();
+        let files = read(&dir.join("main.conf")).unwrap();
+        let outcome = load_files(&files, &NodeName::new("a").unwrap());
+        outcome.diagnostics.iter().map(|found| format!("{:?}: {}\n", found.severity, found.message)).collect()
+    }
+
+    #[test]
+    fn no_file_is_read_twice_however_its_path_is_spelled() {
+        let dir = tempfile::tempdir().unwrap();
+        let etc = dir.path().join("e*c");
+        fs::create_dir(&etc).unwrap();
+        fs::write(etc.join("web.conf"), "resource web { }\ninclude ./*.conf").unwrap();
+        symlink("web.conf", etc.join("link.conf")).unwrap();
+        fs::hard_link(etc.join("web.conf"), etc.join("hard.conf")).unwrap();
+        for lines in ["include ./*.conf", "include ../*/*.conf", "include w*\ninclude *.conf"] {
+            assert_eq!(messages(&etc, lines), "", "{lines}");
+        }
+        assert!(messages(&etc, "include ./main.conf").starts_with("Warning: this file is read already"));
+    }
+
+    #[test]
+    fn pipes_devices_and_huge_files_are_refused_without_being_read() {
+        let dir = tempfile::tempdir().unwrap();
+        assert!(std::process::Command::new("mkfifo").arg(dir.path().join("pipe")).status().unwrap().success());
+        for name in ["big1", "big2", "big3"] {
+            fs::File::create(dir.path().join(name)).unwrap().set_len(MAX_FILE_LEN as u64 - 1000).unwrap();
+        }
+        for (path, why) in [
+            ("pipe", "not a regular file"),
+            ("/dev/zero", "not a regular file"),
+            (".", "it is a directory"),
+            ("big*", "the files together have more than"),
+        ] {
+            let told = messages(dir.path(), &format!("include {path}"));
+            assert!(told.starts_with("Error") && told.contains(why), "{told}");
+        }
+        assert_eq!(messages(dir.path(), "include /dev/null"), "");
+    }
+
+    #[test]
+    fn too_many_files_are_refused() {
+        let dir = tempfile::tempdir().unwrap();
+        (0..MAX_FILES).for_each(|number| fs::write(dir.path().join(format!("{number}.x")), "").unwrap());
+        assert!(messages(dir.path(), "include *.x").contains("there are more than"));
+    }
+
+    #[test]
+    fn a_pattern_that_leaves_something_out_gets_a_warning() {
+        let dir = tempfile::tempdir().unwrap();
+        fs::create_dir(dir.path().join("conf.d")).unwrap();
+        symlink("gone", dir.path().join("link.x")).unwrap();
+        for (pattern, why) in [
+            ("cnf.d/*", "no file matches"),
+            ("*.cnf", "no file matches"),
+            ("*.x", "is not read"),
+            ("conf*", "is not read"),
+        ] {
+            let told = messages(dir.path(), &format!("include {pattern}"));
+            assert!(told.starts_with("Warning") && told.contains(why), "{pattern}: {told}");
+        }
+        assert_eq!(messages(dir.path(), "include conf.d/*.conf"), "");
     }
 
     #[test]

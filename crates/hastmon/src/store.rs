@@ -110,6 +110,15 @@ pub(crate) fn used_by(directory: &Path) -> Option<u32> {
     Pidfile::found(&directory.join(LOCK)).filter(|found| found.is_held).map(|found| found.pid)
 }
 
+/// Looks at the lock of a state directory as [`Store::open`] would, without taking it.
+///
+/// # Errors
+/// Something else has its name.
+pub(crate) fn check_lock(directory: &Path) -> Result<(), StoreError> {
+    let path = directory.join(LOCK);
+    if Pidfile::is_in_the_way(&path) { Err(StoreError::NotALock(path)) } else { Ok(()) }
+}
+
 /// What the administrator can do about it.
 fn advice(error: &io::Error) -> &'static str {
     match error.kind() {

@@ -5,24 +5,39 @@ use std::io::{self, Read as _, Write};
 use std::path::Path;
 
 use hastmon_core::config::{self, MAX_FILE_LEN};
-use rustix::fs::OFlags;
+use rustix::fs::{Mode, OFlags, open};
 use zeroize::Zeroizing;
 
 use crate::os::file::open_own;
 
-/// What is read of a file, in bytes: the longest text in UTF-16, which takes two for a letter, and a little more, so that a longer one is noticed.
-const MAX_READ: u64 = 2 * MAX_FILE_LEN as u64 + 4;
+/// The most bytes that a text of this length takes in a file: UTF-16 needs two for a letter. It is a little more, so that a longer text is noticed.
+pub(crate) const fn most_bytes(text_len: usize) -> u64 {
+    2 * text_len as u64 + 4
+}
 
 /// The text, wiped when dropped: it may hold secrets. Of one that is too long there is enough to see that.
 ///
 /// # Errors
 /// The file cannot be read.
 pub(crate) fn read(path: &Path) -> io::Result<Zeroizing<String>> {
-    let file = File::open(path)?;
-    let expected = file.metadata()?.len().saturating_add(1).min(MAX_READ);
+    read_up_to(File::open(path)?, MAX_FILE_LEN)
+}
+
+/// The same for an included file, which may have `room` bytes of text. It never waits, even if the path has just become a pipe.
+///
+/// # Errors
+/// The file cannot be read.
+pub(crate) fn read_included(path: &Path, room: usize) -> io::Result<Zeroizing<String>> {
+    let how = OFlags::RDONLY | OFlags::CLOEXEC | OFlags::NONBLOCK | OFlags::NOCTTY;
+    read_up_to(open(path, how, Mode::empty())?.into(), room)
+}
+
+fn read_up_to(file: File, text_len: usize) -> io::Result<Zeroizing<String>> {
+    let limit = most_bytes(text_len);
+    let expected = file.metadata()?.len().saturating_add(1).min(limit);
     // All of its room at once: a secret leaves no copies behind by growing.
     let mut bytes = Zeroizing::new(Vec::with_capacity(usize::try_from(expected).unwrap_or_default()));
-    file.take(MAX_READ).read_to_end(&mut bytes)?;
+    file.take(limit).read_to_end(&mut bytes)?;
     Ok(config::decode(&bytes))
 }
 

@@ -15,6 +15,9 @@ use super::syntax::Section;
 use super::value::{NodeLine, Value};
 
 mod parts;
+mod unused;
+
+pub(super) use unused::check as unused;
 
 /// Checks the whole file.
 pub(super) fn check(file: &Section, problems: &mut Problems) {

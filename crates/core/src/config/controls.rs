@@ -29,7 +29,7 @@ pub fn controls(files: &Files, node: &NodeName) -> Vec<String> {
     let mut sections: Vec<&Section> = Vec::from([&file]);
     while let Some(section) = sections.pop() {
         add(section.setting(Name::Control));
-        sections.extend(&section.sections);
+        sections.extend(section.node_sections.iter().chain(&section.resources));
     }
     found
 }

@@ -11,6 +11,7 @@ use core::ops::Range;
 use annotate_snippets::{AnnotationKind, Level, Origin, Renderer, Snippet, normalize_untrusted_str};
 
 use super::line::Line;
+use super::mask;
 use super::params;
 use super::problem::{Problem, Severity};
 use super::words::visible;
@@ -84,12 +85,14 @@ impl Diagnostic {
 
         let first = self.secrets.partition_point(|secret| secret.end <= start);
         let mut secrets = self.secrets.get(first..).unwrap_or_default().iter().peekable();
+        // A line that the parser did not understand may hold a password, too.
+        let password = mask::secrets(line).first().map_or(line.len(), |secret| secret.start);
         let mut shown = String::with_capacity(line.len());
         let mut span = 0..0;
         for (offset, character) in line.char_indices() {
             let at = start + offset;
             while secrets.next_if(|secret| secret.end <= at).is_some() {}
-            let masked = secrets.peek().is_some_and(|secret| secret.contains(&at));
+            let masked = offset >= password || secrets.peek().is_some_and(|secret| secret.contains(&at));
             if at <= self.span.start {
                 span.start = shown.len();
             }
@@ -115,6 +118,7 @@ fn without_words(message: &str) -> String {
 }
 
 /// Collects the problems of one configuration.
+#[derive(Clone)]
 pub(super) struct Problems {
     /// Where each line begins but the first.
     line_starts: Vec<usize>,
@@ -155,8 +159,10 @@ impl Problems {
     pub(super) fn hide_line(&mut self, from: usize) {
         let end = self.line_end(from);
         let at = self.hidden.partition_point(|hidden| hidden.end < end);
-        if self.hidden.get(at).is_none_or(|next| next.end > end) && from < end {
-            self.hidden.insert(at, from..end);
+        match self.hidden.get_mut(at) {
+            Some(known) if known.end == end => known.start = known.start.min(from),
+            _ if from < end => self.hidden.insert(at, from..end),
+            _ => {}
         }
     }
 

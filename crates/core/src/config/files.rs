@@ -20,6 +20,8 @@ pub struct Files {
     parts: Vec<Part>,
     /// What came of each `include`: the numbers of its files, or why there are none.
     answers: BTreeMap<At, Result<Vec<usize>, String>>,
+    /// Why an `include` leaves out files that it seems to name.
+    skipped: Vec<(At, String)>,
     unanswered: VecDeque<Include>,
     /// Of all texts, in bytes.
     length: usize,
@@ -53,7 +55,13 @@ pub struct Include {
 impl Files {
     /// Those of a configuration that begins with this text.
     pub fn new(name: &str, text: Zeroizing<String>) -> Self {
-        let mut files = Self { parts: Vec::new(), answers: BTreeMap::new(), unanswered: VecDeque::new(), length: 0 };
+        let mut files = Self {
+            parts: Vec::new(),
+            answers: BTreeMap::new(),
+            skipped: Vec::new(),
+            unanswered: VecDeque::new(),
+            length: 0,
+        };
         files.add(name.to_owned(), text);
         files
     }
@@ -86,6 +94,11 @@ impl Files {
         self.answers.insert(include.at, Err(why));
     }
 
+    /// Adds a warning to an `include` that leaves out a file, or finds none.
+    pub fn skips(&mut self, include: &Include, why: String) {
+        self.skipped.push((include.at, why));
+    }
+
     fn add(&mut self, name: String, text: Zeroizing<String>) {
         let number = self.parts.len();
         self.length = self.length.saturating_add(text.len());
@@ -98,7 +111,7 @@ impl Files {
     }
 
     /// The length of all texts together, in bytes.
-    pub(super) const fn length(&self) -> usize {
+    pub const fn length(&self) -> usize {
         self.length
     }
 
@@ -120,7 +133,11 @@ impl Files {
             let answer = answer.as_ref().map(|numbers| numbers.iter().copied().map(place).collect());
             (place(*number).start + at, answer.map_err(Clone::clone))
         });
-        Joined { text, first: place(0), includes: answers.collect() }
+        let mut skipped: BTreeMap<usize, Vec<String>> = BTreeMap::new();
+        for ((number, at), why) in &self.skipped {
+            skipped.entry(place(*number).start + at).or_default().push(why.clone());
+        }
+        Joined { text, first: place(0), includes: answers.collect(), skipped }
     }
 
     /// The name of each file, and where its text begins among all.
@@ -146,13 +163,6 @@ impl Files {
         diagnostic.brief_from(start, name, text)
     }
 
-    /// File and line of a byte among all.
-    pub(super) fn place(&self, at: usize) -> String {
-        let (start, name, text) = self.part_at(at);
-        let before = text.get(..at.saturating_sub(start)).unwrap_or_default();
-        format!("{name}:{}", before.matches('\n').count() + 1)
-    }
-
     /// The file of a byte among all: where its text begins, its name, and its text.
     fn part_at(&self, at: usize) -> (usize, &str, &str) {
         let starts = self.starts();
@@ -169,6 +179,8 @@ pub(super) struct Joined {
     pub(super) first: Range<usize>,
     /// By the place of each `include`: where its files stand, or why there are none.
     pub(super) includes: BTreeMap<usize, Result<Vec<Range<usize>>, String>>,
+    /// By the place of each `include`: why it leaves out files.
+    pub(super) skipped: BTreeMap<usize, Vec<String>>,
 }
 
 /// What a text includes: the place of each `include`, and its path. The parser finds the same ones, and tells what is wrong with others.

@@ -59,7 +59,7 @@ fn ten_lines_are_a_cluster_that_starts_by_itself() {
 #[test]
 fn the_form_of_a_file_does_not_show() {
     let old = "key { algorithm SHA256 secret \"a long random text\" }
-        heartbeat_interval 1 timeout 2
+        heartbeat_interval 1 timeout 2 inherit_locale off
         resource web { exec /web
             on a { remote 192.0.2.2 friends 192.0.2.3 priority 10 role_on_start secondary }
             on b { remote 192.0.2.1 friends 192.0.2.3 priority 20 role_on_start secondary }

@@ -9,6 +9,7 @@
 //! - `program`: what a resource is made of, or the script that runs it;
 //! - `mask`: the passwords in the words of a part;
 //! - `secret`: what stands behind a secret on its line;
+//! - `habits`: hints for syntax that comes from other formats;
 //! - `check`: what is wrong with the tree on every node;
 //! - `cluster`: `node` and `witness` lines -> what follows from them for this node;
 //! - `resolve`: the tree and the name of this node -> a [`Config`] in which nothing is missing (inheritance, defaults);
@@ -29,6 +30,7 @@ mod controls;
 mod diagnostic;
 mod dump;
 mod files;
+mod habits;
 mod key;
 mod lexer;
 mod limits;
@@ -36,6 +38,8 @@ mod line;
 #[cfg(test)]
 mod lines_tests;
 mod mask;
+#[cfg(test)]
+mod misread_tests;
 mod params;
 mod places;
 mod problem;
@@ -319,7 +323,10 @@ pub fn load_files(files: &Files, node: &NodeName) -> Outcome {
     let mut problems = Problems::new(&joined.text, &files.starts());
     let file = syntax::parse(&joined, &mut problems);
     check::check(&file, &mut problems);
+    check::unused(&file, node, &mut problems);
     let config = resolve::resolve(&file, node, &mut problems);
     let config = (!problems.has_errors()).then_some(config);
-    Outcome { config, diagnostics: problems.finish() }
+    let mut diagnostics = problems.finish();
+    habits::explain(&joined.text, &mut diagnostics);
+    Outcome { config, diagnostics }
 }

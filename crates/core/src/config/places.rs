@@ -1,6 +1,7 @@
 //! Where in the files stands what a resource runs on this node: for those who look whether it is there. Decides nothing about it.
 
 use alloc::collections::BTreeMap;
+use alloc::format;
 use alloc::string::{String, ToString as _};
 
 use super::diagnostic::Problems;
@@ -17,12 +18,20 @@ pub struct Places(BTreeMap<(String, String), String>);
 impl Places {
     /// Those of a configuration without errors, as a node reads it.
     pub fn of(files: &Files, node: &NodeName) -> Self {
-        let (file, mut problems) = (syntax::tree(files), Problems::new("", &[]));
+        let (joined, starts) = (files.join(), files.starts());
+        let lines = Problems::new(&joined.text, &starts);
+        let mut problems = lines.clone();
+        let file = syntax::parse(&joined, &mut problems);
+        let place = |at: usize| {
+            let line = lines.line(at);
+            let name = line.file.as_deref().or_else(|| Some(starts.first()?.1));
+            format!("{}:{}", name.unwrap_or_default(), line.number)
+        };
         let here = find_here(&file, Place::TopNode, node, &mut problems);
         let mut places = Self::default();
         for section in file.sections(Place::Resource) {
             let mut add = |what: String, at: usize| {
-                places.0.entry((section.name.clone(), what)).or_insert_with(|| files.place(at));
+                places.0.entry((section.name.clone(), what)).or_insert_with(|| place(at));
             };
             for line in &section.parts {
                 add(line.part.to_string(), line.keyword.start);

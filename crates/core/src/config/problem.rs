@@ -56,6 +56,30 @@ pub(super) enum Problem<'a> {
     CannotInclude { path: &'a str, why: &'a str },
     #[error("no other files are read here")]
     NothingToInclude,
+    #[error("{}", .0.chars().map(visible).collect::<String>())]
+    IncludeSkips(&'a str),
+
+    // Text that is accepted, but ignored or read in another way than it looks.
+    #[error("the settings in these braces are ignored")]
+    NodeBlock { name: &'a str },
+    #[error("this `#` begins a comment, so the rest of the line is ignored")]
+    #[strum(message = "if it belongs to the value, put the value into quotes; if not, put a blank before and after it")]
+    CutByComment,
+    #[error("`//` begins no comment: it and the following words are values of this part")]
+    #[strum(message = "comments begin with #; if it is meant as a value, put it into quotes")]
+    SlashesInPart,
+    #[error("`{}` is read as the name of a host, because it continues the list after `{list}`", clip(.word))]
+    ReadAsHost { word: &'a str, list: &'static str, like: &'static Parameter },
+    #[error("the colon is read as a part of this name")]
+    #[strum(message = "no colon follows a name, as it does in YAML; if it belongs to the name, put that into quotes")]
+    ColonInName,
+    #[error("no node is called `{}`, so this section is ignored", clip(.name))]
+    SectionOfNobody { name: &'a str, nodes: Vec<&'a str> },
+    #[error("this section is ignored on this host, which is called `{}`", clip(.node))]
+    #[strum(message = "`on` takes the host's full name, or the part before the first dot")]
+    SectionOfOtherName { node: &'a str },
+    #[error("`{word}` has no effect here: {why}")]
+    NoEffect { word: &'static str, why: &'static str },
 
     // Characters.
     #[error("{} is not allowed outside of quotes", character_name(*.0))]
@@ -308,6 +332,15 @@ impl Problem<'_> {
     pub(super) const fn severity(&self) -> Severity {
         match self {
             Self::NoResources
+            | Self::IncludeSkips(_)
+            | Self::NodeBlock { .. }
+            | Self::CutByComment
+            | Self::SlashesInPart
+            | Self::ReadAsHost { .. }
+            | Self::ColonInName
+            | Self::SectionOfNobody { .. }
+            | Self::SectionOfOtherName { .. }
+            | Self::NoEffect { .. }
             | Self::Twice { .. }
             | Self::RelativePath
             | Self::SecretTouches(_)
@@ -334,7 +367,7 @@ impl Problem<'_> {
     fn hint_of_case(&self) -> Option<&'static str> {
         Some(match self {
             Self::Character(Some(';' | ',')) => "blanks alone separate parameters and values",
-            Self::Character(Some('=')) => "a blank alone separates a parameter from its value: timeout 5",
+            Self::Character(Some('=')) => "write no `=` as in an ini file, only a blank: timeout 5",
             Self::Character(Some('\0')) => {
                 "the file is damaged, as by a full disk or a loss of power: take it from another node, or write it anew"
             }
@@ -342,7 +375,9 @@ impl Problem<'_> {
                 "no shell reads this file: leave out what is meant for one, or put the whole value into quotes"
             }
             Self::Character(Some('\\')) => "no line is continued in the next one: write all of it in one line",
-            Self::Character(Some('\'' | '\u{2018}'..='\u{201f}')) => "quotes are these alone: \"",
+            Self::Character(Some('\'' | '\u{2018}'..='\u{201f}')) => {
+                "single and typographic quotes do not quote: use straight double quotes (\")"
+            }
             Self::Character(Some('!'..='~')) => "put the whole value into quotes",
             Self::Character(None) => {
                 "put the whole value into double quotes (\"), or type it anew if it came here by copying; it is not shown, since it may be a secret"
@@ -392,7 +427,11 @@ impl Problem<'_> {
                 listed(nodes),
                 clip(node)
             ),
-            Self::NotInLines { nodes, .. } => format!("the file has {}", listed(nodes)),
+            Self::NotInLines { nodes, .. } | Self::SectionOfNobody { nodes, .. } => {
+                format!("the file has {}", listed(nodes))
+            }
+            Self::NodeBlock { name } => format!("write them in a section of their own: on {} {{ ... }}", clip(name)),
+            Self::ReadAsHost { like, .. } => misplaced_in_list(like),
             Self::NoSubnet { ip } => {
                 format!("write it with the length of its prefix: {ip}/{}", if ip.is_ipv4() { 24 } else { 64 })
             }
@@ -448,6 +487,11 @@ fn words(allowed: impl Fn(&Parameter) -> bool) -> String {
     let words: Vec<_> =
         PARAMETERS.iter().filter(|parameter| allowed(parameter)).map(|parameter| parameter.word).collect();
     words.join(", ")
+}
+
+fn misplaced_in_list(like: &Parameter) -> String {
+    let places: Vec<_> = like.places.iter().map(|place| place.as_str()).collect();
+    format!("put a host of this name into quotes; the parameter `{}` begins a line {}", like.word, places.join(", or "))
 }
 
 fn one_of(known: &[&str]) -> String {

@@ -102,10 +102,13 @@ impl Shared {
     }
 }
 
-/// Whether all files should say the same: whatever may be said of a resource and of one node in it, but for paths. Its parts and its nodes are compared
+/// Whether all files should say the same: whatever may be said of a resource and of one node in it, but for paths and the locale of scripts. Its parts and its nodes are compared
 /// together.
 pub(super) fn is_counted(parameter: &Parameter) -> bool {
-    parameter.is_allowed(Place::Resource) && parameter.is_allowed(Place::ResourceNode) && parameter.kind != Kind::Path
+    parameter.is_allowed(Place::Resource)
+        && parameter.is_allowed(Place::ResourceNode)
+        && parameter.kind != Kind::Path
+        && parameter.name != Name::InheritLocale
 }
 
 fn shorten(value: String) -> String {
@@ -172,7 +175,8 @@ mod tests {
         let here = of("filesystem //n/s /srv cifs pass=hunter2");
         assert!(here.iter().all(|(_, value)| !value.contains("hunter2")), "{here:?}");
         assert_eq!(here.differences(&of_beta(&[(PARTS, "filesystem //n/s /srv cifs \"pass=hunter2\"")])).count(), 0);
-        assert_eq!(here.differences(&of("unit web")).map(|(name, ..)| name).collect::<Vec<_>>(), [PARTS]);
+        let other = of("filesystem //n/s /srv cifs guest");
+        assert_eq!(here.differences(&other).map(|(name, ..)| name).collect::<Vec<_>>(), [PARTS]);
         assert_eq!(of("unit db").differences(&of("unit web")).count(), 1);
         assert!(here.iter().count() <= MAX_SHARED, "a peer would drop the last settings");
     }

@@ -11,6 +11,7 @@ use core::ops::Range;
 
 use super::diagnostic::Problems;
 use super::files::{Files, Joined};
+use super::habits;
 use super::lexer::{Fault, Lexeme, Lexer, Token};
 use super::params::{self, Kind, Name, Parameter, Place};
 use super::problem::Problem;
@@ -18,6 +19,8 @@ use super::secret::{self, Rest};
 use super::value::{self, NodeLine, Value, Word};
 use part::PartLine;
 
+mod alpha;
+mod misread;
 mod part;
 
 /// A part of the file: the whole, or a keyword with what stands in its braces.
@@ -31,8 +34,10 @@ pub(super) struct Section {
     pub(super) name_span: Range<usize>,
     /// Each parameter once.
     pub(super) settings: Vec<Setting>,
-    /// The sections inside but keys, in the order of the file.
-    pub(super) sections: Vec<Section>,
+    /// The `on` sections inside, in the order of the file.
+    pub(super) node_sections: Vec<Section>,
+    /// The resources inside, in the order of the file.
+    pub(super) resources: Vec<Section>,
     /// The keys inside, in the order of the file.
     pub(super) keys: Vec<Section>,
     /// What stands in lines for nodes, in their order.
@@ -65,7 +70,8 @@ impl Section {
 
     /// The sections of one kind inside this one.
     pub(super) fn sections(&self, place: Place) -> impl Iterator<Item = &Self> {
-        self.sections.iter().filter(move |section| section.place == place)
+        let sections = if place == Place::Resource { &self.resources } else { &self.node_sections };
+        sections.iter().filter(move |section| section.place == place)
     }
 }
 
@@ -77,6 +83,19 @@ pub(super) fn tree(files: &Files) -> Section {
 
 /// Reads all files. Where secrets may stand is hidden among the problems.
 pub(super) fn parse(files: &Joined, problems: &mut Problems) -> Section {
+    let mut as_alpha = problems.clone();
+    let file = parse_with(files, problems, false);
+    if problems.has_errors() && !alpha::has_later_syntax(&file) {
+        let file = parse_with(files, &mut as_alpha, true);
+        if !as_alpha.has_errors() {
+            *problems = as_alpha;
+            return file;
+        }
+    }
+    file
+}
+
+fn parse_with(files: &Joined, problems: &mut Problems, later_keywords_are_hosts: bool) -> Section {
     let mut parser = Parser {
         files,
         text: &files.text,
@@ -88,6 +107,7 @@ pub(super) fn parse(files: &Joined, problems: &mut Problems) -> Section {
         braces_are_lost: false,
         after_secret: false,
         list_ended_at: None,
+        later_keywords_are_hosts,
     };
     parser.run();
     parser.top
@@ -110,6 +130,8 @@ struct Parser<'t, 'p> {
     after_secret: bool,
     /// Where a list was ended by what is probably a misspelt keyword.
     list_ended_at: Option<usize>,
+    /// Lists of addresses are read as 1.0.0-alpha.1 reads them: see [`alpha`].
+    later_keywords_are_hosts: bool,
 }
 
 impl<'t> Parser<'t, '_> {
@@ -126,6 +148,9 @@ impl<'t> Parser<'t, '_> {
     fn file(&mut self) {
         while let Some(token) = self.next() {
             match &token.kind {
+                _ if token.first_on_line && habits::begins_comment(raw(self.text, &token)) => {
+                    self.foreign_comment(&token)
+                }
                 Lexeme::Word => self.statement(&token),
                 Lexeme::Close => self.close(&token),
                 Lexeme::Open => {
@@ -201,9 +226,15 @@ impl<'t> Parser<'t, '_> {
             .or_else(|| self.next_value(parameter))
         {
             is_sound &= !self.fault(&item);
+            self.warn_if_cut(&item.span);
+            if words.is_empty() {
+                self.warn_of_colon(&item);
+            }
             words.push(Word { text: item.text(self.text), span: item.span });
         }
-        if self.next_if(|next, _| next.kind == Lexeme::Open && !next.first_on_line).is_some() {
+        if let Some(brace) = self.next_if(|next, _| next.kind == Lexeme::Open && !next.first_on_line) {
+            let name = words.first().map_or("NAME", |name| &name.text);
+            self.problems.report(brace.span, &Problem::NodeBlock { name });
             self.skip_block();
         }
         let line = if is_sound { value::node_line(parameter, token.span.clone(), words, self.problems) } else { None };
@@ -222,7 +253,11 @@ impl<'t> Parser<'t, '_> {
             self.fault(&path);
             return;
         };
+        self.warn_if_cut(&path.span);
         self.extra_values(parameter, true);
+        for why in self.files.skipped.get(&token.span.start).into_iter().flatten() {
+            self.problems.report(path.span.clone(), &Problem::IncludeSkips(why));
+        }
         match self.files.includes.get(&token.span.start) {
             Some(Ok(files)) => {
                 let files = files.iter().rev().map(|file| Lexer::part(self.text, file.clone()).peekable());
@@ -270,7 +305,11 @@ impl<'t> Parser<'t, '_> {
                 .filter(|_| self.tokens.peek().is_some_and(|next| !next.first_on_line));
             self.problems.report(token.span.clone(), &Problem::NoValue { parameter, next });
         }
+        let doubts = self.doubts(parameter, &words);
         let value = if is_sound { value::parse(parameter, words, self.problems) } else { None };
+        for (span, problem) in doubts.into_iter().filter(|_| value.is_some()) {
+            self.problems.report(span, &problem);
+        }
         if parameter.name == Name::Secret {
             self.rest_of_secret(last, value.is_some());
         } else {
@@ -377,6 +416,10 @@ impl<'t> Parser<'t, '_> {
         if let Some(name) = self.next_if(is_name) {
             section.name_span = name.span.clone();
             if !self.fault(&name) {
+                self.warn_if_cut(&name.span);
+                if self.tokens.peek().is_some_and(|next| next.kind == Lexeme::Open) {
+                    self.warn_of_colon(&name);
+                }
                 section.name = name.text(self.text).into_owned();
                 if section.name.is_empty() {
                     self.problems.report(name.span, &Problem::EmptyName);
@@ -456,7 +499,11 @@ impl<'t> Parser<'t, '_> {
     /// Puts a section that is complete into the one around it.
     fn attach(&mut self, section: Section) {
         let around = self.current();
-        let list = if section.place == Place::Key { &mut around.keys } else { &mut around.sections };
+        let list = match section.place {
+            Place::Key => &mut around.keys,
+            Place::Resource => &mut around.resources,
+            _ => &mut around.node_sections,
+        };
         list.push(section);
     }
 
@@ -526,6 +573,9 @@ impl<'t> Parser<'t, '_> {
     /// looks like a misspelt one.
     fn next_value(&mut self, parameter: &Parameter) -> Option<Token> {
         let place = self.place();
+        if self.later_keywords_are_hosts && self.next_is_alpha_host(parameter) {
+            return self.next();
+        }
         // In a list with a host in each line there may be one that is called so.
         let is_keyword = self.next_keyword().is_some_and(|keyword| !(keyword.is_late && self.next_is_alone()));
         let next = self.tokens.peek()?;

@@ -213,7 +213,7 @@ fn the_daemon_and_the_script_that_fences_are_set_where_they_may_be() {
     let config = config_of(
         "statedir /var/state realtime off fence /top on_stop_failure reboot
         on a { realtime on statedir \"/own state\" } on b { statedir /other }
-        resource r { exec /x fence /middle on a { remote b fence /own on_stop_failure fence } }
+        resource r { exec /x fence /middle on a { remote b fence /own on_stop_failure fence } on b { remote a } }
         resource s { exec /x on a { remote b } }",
         "a",
     );

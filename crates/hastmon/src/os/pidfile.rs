@@ -97,6 +97,12 @@ pub struct Found {
 }
 
 impl Pidfile {
+    /// Whether something is at `path` that [`acquire`](Self::acquire) refuses. Changes nothing.
+    pub(crate) fn is_in_the_way(path: &Path) -> bool {
+        let has_other_text = || open_own(path, OFlags::RDONLY).is_ok_and(|file| !holds_nothing_but_a_pid(&file));
+        path.symlink_metadata().is_ok_and(|file| !file.is_file() || has_other_text())
+    }
+
     /// Opens or creates the file, locks it and writes the pid of this process to it. Call it in the process that stays.
     ///
     /// # Errors

@@ -5,7 +5,7 @@ use std::fs::File;
 use std::io::{self, Read as _};
 use std::path::Path;
 
-use rustix::fs::{Access, access};
+use rustix::fs::{Access, Mode, OFlags, access, open};
 use rustix::io::Errno;
 
 use super::printable;
@@ -34,6 +34,9 @@ pub(crate) enum Fault {
     /// It is to be run by something that is not there.
     #[error("its first line asks for {0}, which is not there")]
     NoInterpreter(String),
+    /// Its interpreter is there, but cannot be run.
+    #[error("its first line asks for {0}, which is not an executable file")]
+    BadInterpreter(String),
 }
 
 /// The beginning of a script, or all of it.
@@ -47,13 +50,19 @@ impl ScriptFile {
     /// The file cannot be read.
     pub(crate) fn read(path: &Path) -> io::Result<Self> {
         let mut text = Vec::new();
-        File::open(path)?.take(MAX_READ).read_to_end(&mut text)?;
+        // A pipe of that name must not block the reader.
+        let file = open(path, OFlags::RDONLY | OFlags::CLOEXEC | OFlags::NONBLOCK | OFlags::NOCTTY, Mode::empty())?;
+        File::from(file).take(MAX_READ).read_to_end(&mut text)?;
         Ok(Self(text))
     }
 
     /// What is wrong with it.
     pub(crate) fn fault(&self) -> Option<Fault> {
-        fault_of(&self.0, |interpreter| Path::new(interpreter).exists())
+        let can_run = |path: &str| Path::new(path).is_file() && access(path, Access::EXEC_OK).is_ok();
+        fault_of(&self.0, can_run).map(|fault| match fault {
+            Fault::NoInterpreter(path) if Path::new(&path).exists() => Fault::BadInterpreter(path),
+            fault => fault,
+        })
     }
 
     /// What it says; nothing if it is a program.

@@ -50,7 +50,6 @@ fn skip_sequence(characters: &mut Peekable<Chars<'_>>) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use proptest::prelude::*;
 
     #[test]
     fn sequences_are_removed_and_control_characters_are_escaped() {

@@ -4,8 +4,10 @@ use alloc::borrow::Cow;
 use alloc::vec::Vec;
 use core::ops::Range;
 
+use super::super::diagnostic::MAX_SHOWN;
 use super::super::lexer::Lexeme;
 use super::super::limits::MAX_PARTS;
+use super::super::mask;
 use super::super::params::Parameter;
 use super::super::problem::Problem;
 use super::super::program::{self, Part};
@@ -32,15 +34,23 @@ impl Parser<'_, '_> {
             self.current().damaged = true;
             return;
         };
-        if words.iter().any(|word| word.split_once('=').is_some_and(|(name, _)| program::is_like_secret(name))) {
+        let names_secret = |word: &str| word.split_once('=').is_some_and(|(name, _)| program::is_like_secret(name));
+        if words.iter().any(|word| names_secret(word) || !mask::secrets(word).is_empty()) {
             self.problems.hide_line(keyword.span.start);
         }
         let end = spans.last().map_or(keyword.span.clone(), Clone::clone);
+        self.warn_if_part_is_cut(&end);
         match program::read(parameter.name, &words) {
             Ok(_) if self.current().parts.len() == MAX_PARTS => {
                 self.problems.report(keyword.span.clone(), &Problem::TooManyParts);
             }
             Ok(part) => {
+                if part.has_secrets() {
+                    self.problems.hide_line(keyword.span.start);
+                }
+                if let Some(slashes) = spans.iter().find(|span| self.text.get((*span).clone()) == Some("//")) {
+                    self.problems.report(slashes.clone(), &Problem::SlashesInPart);
+                }
                 let value = spans.first().cloned().unwrap_or_default();
                 self.current().parts.push(PartLine { part, keyword: keyword.span.clone(), value });
             }
@@ -57,7 +67,8 @@ impl Parser<'_, '_> {
         let takes_none = matches!(text(keyword.span.clone()), "address" | "unit" | "exec");
         let is_for_shell =
             matches!(text(faulty.span.clone()), "&" | "&&" | "|" | ";" | ">" | ">>" | "<" | "2>&1" | "\\");
-        if program::is_like_secret(text(keyword.span.start..self.problems.line_end(keyword.span.start))) {
+        let line = text(keyword.span.start..self.problems.line_end(keyword.span.start));
+        if program::is_like_secret(line) || !mask::secrets(line).is_empty() {
             self.problems.hide_line(keyword.span.start);
         } else if !takes_none && !is_for_shell {
             self.problems.hide_line(faulty.span.start);
@@ -68,7 +79,7 @@ impl Parser<'_, '_> {
     /// told.
     fn words_of_line(&mut self, keyword: &Token) -> Option<Words> {
         let (mut words, mut spans) = Words::default();
-        let mut is_sound = true;
+        let mut faults = 0;
         while let Some(token) = self.next_if(|next, _| !next.first_on_line && next.kind != Lexeme::Close) {
             if token.kind == Lexeme::Open {
                 self.lost(token.span, &Problem::StrayOpen);
@@ -76,8 +87,12 @@ impl Parser<'_, '_> {
                 return None;
             }
             let Some(text) = token.path(self.text) else {
-                self.hide_if_secret(keyword, &token);
-                is_sound &= !self.fault(&token);
+                // Each fault costs a look at the whole line, and the first few say enough.
+                faults += 1;
+                if faults <= MAX_SHOWN {
+                    self.hide_if_secret(keyword, &token);
+                    self.fault(&token);
+                }
                 continue;
             };
             match (words.last_mut(), spans.last_mut()) {
@@ -91,6 +106,6 @@ impl Parser<'_, '_> {
                 }
             }
         }
-        is_sound.then_some((words, spans))
+        (faults == 0).then_some((words, spans))
     }
 }

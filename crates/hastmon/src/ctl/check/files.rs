@@ -10,9 +10,12 @@ use hastmon_core::config::Resource;
 use super::{Findings, OTHERS_MAY_WRITE, services};
 use crate::os::filesystem;
 use crate::script::file::ScriptFile;
+use crate::store;
 
 /// The bits of a mode that let somebody run the file.
 const MAY_RUN: u32 = 0o111;
+/// The bit of a mode that lets the group change the file.
+const GROUP_MAY_WRITE: u32 = 0o020;
 
 /// Where what must outlive the daemon is kept.
 pub(super) fn look_at_statedir(path: &Path, found: &mut Findings) {
@@ -22,10 +25,23 @@ pub(super) fn look_at_statedir(path: &Path, found: &mut Findings) {
         Ok(file) if file.permissions().mode() & OTHERS_MAY_WRITE != 0 => {
             found.error(format!("statedir {shown} may be changed by everybody on this machine: chmod 700 {shown}"));
         }
-        Ok(_) => {}
+        Ok(file) if file.permissions().mode() & GROUP_MAY_WRITE != 0 => {
+            found.error(format!(
+                "statedir {shown} may be changed by its group, so hastmon refuses it: chmod 700 {shown}"
+            ));
+        }
+        Ok(_) => {
+            if let Err(error) = store::check_lock(path) {
+                found.error(error.to_string());
+            }
+        }
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
+            if path.is_symlink() {
+                return found
+                    .error(format!("statedir {shown} is a link to a directory that does not exist: create that"));
+            }
             // Of what is missing the daemon makes the last part alone.
-            if !path.parent().is_some_and(Path::is_dir) {
+            if !std::path::absolute(path).is_ok_and(|path| path.parent().is_some_and(Path::is_dir)) {
                 return found.error(format!("statedir {shown}: the directory in which it is to be does not exist"));
             }
         }

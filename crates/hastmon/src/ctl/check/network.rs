@@ -65,7 +65,19 @@ pub(super) fn look_at_listen(config: &Config, names: &mut Names, answers: bool, 
     let all_remotes = || config.resources.iter().flat_map(|resource| &resource.remotes);
     let are_elsewhere = all_remotes().any(|remote| names.ips(remote, found).iter().any(|ip| !ip.is_loopback()));
     let listen = &config.listen;
-    let Some(ip) = names.ips(listen, found).first().copied() else { return };
+    look_at_metrics(config, answers, found);
+    // The daemon takes the first address that it can bind.
+    let ips = names.ips(listen, found);
+    let usable = ips.iter().find(|ip| try_to_bind(SocketAddr::new(**ip, 0)).is_ok());
+    let Some(ip) = usable.or(ips.first()).copied() else {
+        // A daemon that runs remembers the last address of the name.
+        if !answers {
+            found.error(format!(
+                "listen {listen}: the name has no usable address, so hastmon cannot start: write an IP address"
+            ));
+        }
+        return;
+    };
     if let Some(why) = why_nobody_reaches(listen, ip).filter(|_| are_elsewhere) {
         return found.error(why);
     }
@@ -79,22 +91,43 @@ pub(super) fn look_at_listen(config: &Config, names: &mut Names, answers: bool, 
         }
     }
     // As the daemon does on a host without IPv6.
-    let is_missing = ip.is_unspecified() && try_to_bind(SocketAddr::new(ip, 0)).is_err();
+    let is_missing = ip.is_unspecified()
+        && is_of(listen.family, &Ipv4Addr::UNSPECIFIED.into())
+        && try_to_bind(SocketAddr::new(ip, 0)).is_err();
     let ip = if is_missing { Ipv4Addr::UNSPECIFIED.into() } else { ip };
     let try_port = |port| try_to_bind(SocketAddr::new(ip, port));
     match try_port(0) {
         Err(error) if error.kind() == io::ErrorKind::AddrNotAvailable => {
             found.error(format!("listen {listen}: {ip} is no address of this host"));
         }
-        _ if answers => {}
-        _ => {
-            if try_port(listen.port).is_err_and(|error| error.kind() == io::ErrorKind::AddrInUse) {
-                found.warning(format!(
-                    "listen {listen}: port {} is taken, by another program or another hastmon",
-                    listen.port
-                ));
-            }
-        }
+        Err(error) => found.error(format!("listen {listen}: hastmon cannot listen on {ip}: {error}")),
+        Ok(()) if answers => {}
+        Ok(()) => match try_port(listen.port) {
+            Err(error) if error.kind() == io::ErrorKind::AddrInUse => found.warning(format!(
+                "listen {listen}: port {} is taken, by another program or another hastmon",
+                listen.port
+            )),
+            // The daemon may run as another user.
+            Err(error) => found.warning(format!("listen {listen}: this user cannot use port {}: {error}", listen.port)),
+            Ok(()) => {}
+        },
+    }
+}
+
+/// These are warnings, because the daemon starts without metrics if it cannot listen for them.
+fn look_at_metrics(config: &Config, answers: bool, found: &mut Findings) {
+    let Some(metrics @ Address { host: Host::Ip(ip), port, .. }) = &config.metrics else { return };
+    let overlaps = |listen: &IpAddr| listen == ip || ip.is_unspecified() || listen.is_unspecified();
+    if *port == config.listen.port && matches!(&config.listen.host, Host::Ip(listen) if overlaps(listen)) {
+        return found.warning(format!(
+            "metrics {metrics}: `listen` has the same port, so there will be no metrics: choose another port"
+        ));
+    }
+    // A daemon that runs has the port itself.
+    if let Err(error) = try_to_bind(SocketAddr::new(*ip, if answers { 0 } else { *port })) {
+        found.warning(format!(
+            "metrics {metrics}: {error}, so there will be no metrics: choose an address of this host and a free port"
+        ));
     }
 }
 

@@ -11,7 +11,7 @@ use hastmon_core::config::{self, NodeName};
 use zeroize::Zeroizing;
 
 use crate::cli::{Common, Member, Setup};
-use crate::config_file::{LoadError, Source};
+use crate::config_file::{LoadError, Source, quoted};
 use crate::ctl::client::ControlError;
 use crate::ctl::upgrade::service::SYSTEMD;
 use crate::os::host;
@@ -83,7 +83,10 @@ fn text_of(wanted: &Setup, secret: &str) -> Zeroizing<String> {
     let usual = if wanted.exec.is_some() { "1 s" } else { "1 minute" };
     let _ = writeln!(text, "# stop_timeout 5s    # how long the service may take to stop; without this line {usual}");
     let (comment, parts) = match parts(wanted) {
-        parts if parts.is_empty() => ("# ", EXAMPLE.map(str::to_string).to_vec()),
+        // A newline in the name would end the comment. Outside of a comment such a name is refused.
+        parts if parts.is_empty() && !wanted.resource.contains(char::is_control) => {
+            ("# ", EXAMPLE.map(str::to_string).to_vec())
+        }
         parts => ("", parts),
     };
     let _ = writeln!(text, "\n{comment}resource {} {{", config::word(&wanted.resource));
@@ -97,18 +100,36 @@ fn text_of(wanted: &Setup, secret: &str) -> Zeroizing<String> {
 /// What the resource is made of, a line each, in the order in which it is started.
 fn parts(wanted: &Setup) -> Vec<String> {
     let line = |word: &'static str| move |value: &String| format!("{word} {}", config::word(value));
-    let addresses = wanted.addresses.iter().map(|address| format!("address {address}"));
+    let addresses = wanted.addresses.iter().map(|address| {
+        format!("address {}", address.split_whitespace().map(config::word).collect::<Vec<_>>().join(" "))
+    });
     let process = wanted.process.iter().map(|command| format!("process {}", command_line(command)));
     let others = wanted.unit.iter().map(line("unit")).chain(process).chain(wanted.exec.iter().map(line("exec")));
     addresses.chain(others).collect()
 }
 
-/// The words of a command as the file has them. Where some are quoted the file reads them as they are: quotes mean the same there.
+/// The words of a command as the file has them. Single and double quotes group words as in a shell; `\"` and `\\` are escapes in double quotes.
 fn command_line(command: &str) -> String {
-    if command.contains(['"', '\'']) {
-        return command.to_string();
+    let (mut words, mut word, mut quote) = (Vec::new(), None::<String>, None);
+    let mut characters = command.chars().peekable();
+    while let Some(character) = characters.next() {
+        match (character, quote) {
+            ('"' | '\'', None) => {
+                quote = Some(character);
+                word.get_or_insert_default();
+            }
+            (_, Some(open)) if character == open => quote = None,
+            (_, None) if character.is_whitespace() => words.extend(word.take()),
+            ('\\', Some('"')) => {
+                word.get_or_insert_default()
+                    .push(characters.next_if(|next| matches!(next, '"' | '\\')).unwrap_or('\\'));
+            }
+            _ => word.get_or_insert_default().push(character),
+        }
     }
-    command.split_whitespace().map(config::word).collect::<Vec<_>>().join(" ")
+    let line = words.iter().chain(&word).map(|word| config::word(word)).collect::<Vec<_>>().join(" ");
+    // A quote that is never closed stays open, so that the file is refused with the usual error.
+    if quote.is_some() { line + " \"" } else { line }
 }
 
 fn secret() -> io::Result<Zeroizing<String>> {
@@ -131,7 +152,7 @@ fn next_steps(path: &Path, wanted: &Setup, here: Option<&Member>, has_systemd: b
     let mut add = |line: String| text += &(line + "\n");
     add(match (&wanted.exec, &wanted.unit) {
         (Some(exec), _) => format!("1. Put {exec} on each node that may run the resource."),
-        (None, Some(unit)) => format!("1. On each node that may run it: systemctl disable --now {unit}"),
+        (None, Some(unit)) => format!("1. On each node that may run it: systemctl disable --now {}", quoted(unit)),
         _ if wanted.process.is_some() => "1. Nothing else may start the program, on any node.".to_string(),
         _ if !wanted.addresses.is_empty() => "1. Nothing else may set the address, on any node.".to_string(),
         _ => format!("1. Say in it what is to run: the lines of `resource {}` at its end.", wanted.resource),
@@ -141,7 +162,7 @@ fn next_steps(path: &Path, wanted: &Setup, here: Option<&Member>, has_systemd: b
         let first = member.address.split('+').next().unwrap_or_default();
         let host = first.rsplit("://").next().unwrap_or_default();
         let host = if host.matches(':').count() == 1 { host.split(':').next().unwrap_or_default() } else { host };
-        add(format!("     scp -p {path} {host}:{path}"));
+        add(format!("     scp -p {} {}", quoted(&path.to_string()), quoted(&format!("{host}:{path}"))));
     }
     let names: Vec<&str> = members.iter().map(|member| member.name.as_str()).collect();
     let (first, other) = match has_systemd {
@@ -200,10 +221,25 @@ mod tests {
         for (typed, found) in [
             ("/usr/sbin/web -f  #1", "process /usr/sbin/web -f \"#1\""),
             ("/usr/sbin/nginx -g \"daemon off;\"", "process /usr/sbin/nginx -g \"daemon off;\""),
+            ("/bin/x -g 'daemon off;' --color=#fff", "process /bin/x -g \"daemon off;\" \"--color=#fff\""),
+            ("/bin/x \"a \\\"b\" #c '' }\nlease 5", "process /bin/x \"a \\\"b\" \"#c\" \"\" \"}\" \"lease\" 5"),
         ] {
             let wanted = Setup { process: Some(typed.to_string()), ..wanted(None) };
             let outcome = config::load(&text_of(&wanted, "a secret that nobody guesses"), &NodeName::new("b").unwrap());
             assert_eq!(outcome.config.unwrap().resources.remove(0).exec.to_string(), found);
+        }
+    }
+
+    #[test]
+    fn no_value_can_cut_its_line_or_add_a_statement() {
+        for wanted in [
+            Setup { addresses: vec!["192.0.2.10/24#x".to_string()], ..wanted(None) },
+            Setup { addresses: vec!["192.0.2.10/24\nlease 5".to_string()], ..wanted(None) },
+            Setup { process: Some("/bin/x it's".to_string()), ..wanted(None) },
+            Setup { resource: "a\nlease 5 #".to_string(), ..wanted(None) },
+        ] {
+            let text = text_of(&wanted, "a secret that nobody guesses");
+            assert!(config::load(&text, &NodeName::new("b").unwrap()).config.is_none(), "{}", *text);
         }
     }
 
