@@ -224,7 +224,11 @@ impl World {
 
     fn fail_to_load(&mut self) {
         if std::mem::take(&mut self.is_loading) {
-            self.tell(DaemonInput::ReloadFailed { why: "it is faulty".into(), report: "it is\nfaulty".into() });
+            self.tell(DaemonInput::ReloadFailed {
+                why: "it is faulty".into(),
+                report: "it is\nfaulty".into(),
+                is_faulty: true,
+            });
         }
     }
 

@@ -20,6 +20,7 @@ use crate::ways::{self, Ways};
 use crate::wire::bundle;
 use crate::wire::bundle::Echo;
 use crate::wire::nv::List;
+use crate::wire::reply::ReloadReply;
 
 pub(crate) mod action;
 mod backlog;
@@ -238,7 +239,10 @@ impl Daemon {
                 self.on_reload_asked(pass, None);
             }
             Input::Reload(config) => self.on_config(pass, *config),
-            Input::ReloadFailed { why, report } => self.on_reload_failed(pass, why, Some(report)),
+            Input::ReloadFailed { why, report, is_faulty } => {
+                let reply = if is_faulty { ReloadReply::Faulty(report) } else { ReloadReply::Refused(report) };
+                self.on_reload_failed(pass, why, Some(reply));
+            }
             Input::Stop => self.on_stop(pass),
         }
     }

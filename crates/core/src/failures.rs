@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::config::{Part, Program};
 use crate::hooks::{Exit, Finished, Hook, Outcome, SignalName};
+use crate::wire::sentences::PART_RUNS;
 
 /// The last lines of what a call has printed that are kept: the reason stands there.
 const LINES: usize = 5;
@@ -25,9 +26,6 @@ const NOT_READY: &str = "not ready: ";
 pub(crate) fn why_not_ready(output: &[String]) -> Option<&str> {
     output.iter().rev().find_map(|line| line.strip_prefix(NOT_READY))
 }
-
-/// What a part says that works.
-pub const RUNS: &str = "runs";
 
 /// A call that did not do what was asked.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -107,7 +105,7 @@ pub fn names_of_parts(exec: &Program) -> Vec<String> {
 /// Whether one of these parts says in this line that it does not work.
 pub fn is_fault_of(names: &[String], line: &str) -> bool {
     let said = names.iter().find_map(|name| line.strip_prefix(name.as_str())?.strip_prefix(": "));
-    said.is_some_and(|said| said != RUNS)
+    said.is_some_and(|said| said != PART_RUNS)
 }
 
 /// What came of a call, with the meaning of an exit code of `status` that is neither 0 nor 1. `parts`: what those have said that do not work. Their

@@ -1,29 +1,89 @@
 //! What keeps a node from its part when a primary fails, as it tells the others. What it is, each finds out for itself (`supervisor/standby.rs`).
 
-use alloc::string::String;
+use alloc::string::{String, ToString};
+use core::fmt;
 
-use serde::{Deserialize, Serialize};
+use crate::lease::Refusal;
+use crate::reason::{Kind, Reason};
 
 /// Letters of what another node says of itself that are read: it goes into logs and on terminals.
 pub(crate) const MAX_TOLD: usize = 300;
 
-/// A standby whose script says so takes nothing over by itself. The reason may have another number each time, and is told there alone. Other nodes know it by
-/// these words.
-pub(crate) const NOT_READY: &str = "its script says that it is not ready";
+/// Why no candidate could get a node's vote.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum NoVote {
+    /// Its daemon is shutting down.
+    Leaving,
+    /// The vote is kept for the node that the detail names, until that node releases it or is fenced.
+    Kept,
+    /// Any other reason.
+    #[default]
+    Other,
+}
 
-/// A standby whose script cannot be started, or whose `status` hangs, stands last. Other nodes know it by these words.
-pub(crate) const BROKEN_SCRIPT: &str = "its script does not work";
+impl Kind for NoVote {
+    fn describe(self, detail: &str, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Leaving => write!(f, "{}", Refusal::Leaving),
+            Self::Kept => write!(f, "{}", Refusal::Kept { holder: detail.to_string() }),
+            Self::Other => f.write_str(detail),
+        }
+    }
+}
 
-/// Why a node whose daemon ends gives no vote. Other nodes, of any version, know it by these words.
-pub(crate) const LEAVING: &str = "it is being stopped";
+impl Reason<NoVote> {
+    /// The vote is kept for `holder`.
+    pub(crate) fn kept_for(holder: &str) -> Self {
+        Self::new(NoVote::Kept, holder)
+    }
+}
+
+impl From<Refusal> for Reason<NoVote> {
+    fn from(refusal: Refusal) -> Self {
+        match refusal {
+            Refusal::Leaving => Self::new(NoVote::Leaving, ""),
+            Refusal::Kept { holder } => Self::new(NoVote::Kept, holder),
+            other => other.to_string().into(),
+        }
+    }
+}
+
+/// Why a standby would not take over.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum NoTakeover {
+    /// Its `status` prints `not ready: `. The detail may change with every call, so other nodes do not get it.
+    NotReady,
+    /// Its script cannot be started, or its `status` hangs.
+    BrokenScript,
+    /// It holds off because its own starts failed. The detail is the last failure.
+    StartsFailed,
+    /// Its worker does not respond.
+    WorkerSilent,
+    /// Any other reason.
+    #[default]
+    Other,
+}
+
+impl Kind for NoTakeover {
+    fn describe(self, detail: &str, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (head, open, close) = match self {
+            Self::NotReady => ("its script says that it is not ready", ": ", ""),
+            Self::BrokenScript => ("its script does not work", ": ", ""),
+            Self::StartsFailed => ("its starts have failed", " (", ")"),
+            Self::WorkerSilent => ("its worker says nothing", ": ", ""),
+            Self::Other => ("", "", ""),
+        };
+        if detail.is_empty() { f.write_str(head) } else { write!(f, "{head}{open}{detail}{close}") }
+    }
+}
 
 /// What keeps a node from its part, in its own words. They stay the same as long as the reason does.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Unfit {
     /// Why nobody could have its vote.
-    pub vote: Option<String>,
+    pub vote: Option<Reason<NoVote>>,
     /// Why it would not take over.
-    pub takeover: Option<String>,
+    pub takeover: Option<Reason<NoTakeover>>,
     /// All that it lacks for that is the vote of the primary: it does take over what a primary gives up.
     pub needs_primary: bool,
     /// Why it cannot tell whether the resource runs there.
@@ -35,40 +95,24 @@ pub struct Unfit {
 }
 
 impl Unfit {
-    /// What another node has said, in the order of the fields.
-    pub fn told(words: [Option<&str>; 5]) -> Self {
-        let [vote, takeover, script, parts, trouble] = words.map(|words| words.map(clean));
-        Self { vote, takeover, needs_primary: false, script, parts, trouble }
-    }
-
     /// It would take over what a primary gives up.
     pub(crate) const fn would_follow(&self) -> bool {
         (self.takeover.is_none() || self.needs_primary) && self.parts.is_none()
     }
 
-    /// Its daemon ends.
+    /// Whether its daemon is shutting down.
     pub(crate) fn is_leaving(&self) -> bool {
-        self.vote.as_deref() == Some(LEAVING)
+        self.vote.as_ref().is_some_and(|why| why.kind == NoVote::Leaving)
     }
 
-    /// Its script says that it is not ready.
-    pub(crate) fn is_not_ready(&self) -> bool {
-        self.takeover.as_deref().is_some_and(|why| why.starts_with(NOT_READY))
-    }
-
-    /// Its script does not work.
-    pub(crate) fn has_broken_script(&self) -> bool {
-        self.takeover.as_deref().is_some_and(|why| why.starts_with(BROKEN_SCRIPT))
-    }
-
-    /// Its words.
-    pub const fn as_array(&self) -> [&Option<String>; 5] {
-        [&self.vote, &self.takeover, &self.script, &self.parts, &self.trouble]
+    /// Whether it would not take over for a reason of this kind.
+    pub(crate) fn has(&self, kind: NoTakeover) -> bool {
+        self.takeover.as_ref().is_some_and(|why| why.kind == kind)
     }
 }
 
 /// Without control characters. What is too long ends with a whole word and says so: half a path would be taken for all of it.
-fn clean(text: &str) -> String {
+pub(crate) fn clean(text: &str) -> String {
     const MORE: &str = " ...";
     let letters = || text.chars().filter(|c| !c.is_control());
     if letters().nth(MAX_TOLD).is_none() {
@@ -88,17 +132,5 @@ mod tests {
         assert_eq!(clean(&fits), fits);
         assert_eq!(clean(&["there is no /srv/", &fits].concat()), "there is no ...");
         assert_eq!(clean(&fits.repeat(2)).chars().count(), MAX_TOLD);
-    }
-
-    #[test]
-    fn the_words_that_other_versions_act_on_stay_as_they_are() {
-        let unfit =
-            Unfit::told([Some("it is being stopped"), Some("its script says that it is not ready"), None, None, None]);
-        assert!(unfit.is_leaving() && unfit.is_not_ready());
-        assert!(
-            Unfit::told([None, Some("its script does not work: status hangs"), None, None, None]).has_broken_script()
-        );
-        assert!(!unfit.has_broken_script());
-        assert!(!Unfit::default().is_leaving() && !Unfit::default().is_not_ready());
     }
 }

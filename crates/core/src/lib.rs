@@ -25,6 +25,7 @@ pub mod orphan;
 mod pair;
 pub mod pause;
 pub mod rate_limit;
+pub mod reason;
 pub mod roles;
 mod routine;
 pub mod started;

@@ -93,11 +93,15 @@ impl Pause {
 impl fmt::Display for Pause {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Some(paused) = &self.paused else { return f.write_str("not paused") };
-        write!(f, "paused by {} on {} since {}", paused.by, self.node, TimeOfDay(paused.since_unix_s))?;
-        match paused.left {
-            Some(left) => write!(f, ", for another {} s", left.as_secs()),
-            None => Ok(()),
-        }
+        write!(f, "paused {}", paused.describe(&self.node))
+    }
+}
+
+impl Paused {
+    /// By whom, on which node, since when and for how long.
+    pub(crate) fn describe(&self, node: &str) -> String {
+        let left = self.left.map_or(String::new(), |left| format!(", for another {} s", left.as_secs()));
+        format!("by {} on {node} since {}{left}", self.by, TimeOfDay(self.since_unix_s))
     }
 }
 

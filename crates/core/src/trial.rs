@@ -5,6 +5,7 @@ use alloc::format;
 use alloc::string::{String, ToString as _};
 use alloc::vec::Vec;
 
+use crate::reason::{NoContact, Reason};
 use crate::types::Role;
 use crate::wire::detail::Detail;
 use crate::wire::reply::ResourceStatus;
@@ -19,7 +20,7 @@ pub struct Objections {
 }
 
 /// What another node says, or why it says nothing.
-pub type Answer = (String, Result<ResourceStatus, String>);
+pub type Answer = (String, Result<ResourceStatus, Reason<NoContact>>);
 
 impl Objections {
     /// `here`: what the daemon of this node says; `others`: each other node of the resource.
@@ -134,7 +135,7 @@ mod tests {
         status
     }
 
-    fn others(a: Result<ResourceStatus, String>) -> Vec<Answer> {
+    fn others(a: Result<ResourceStatus, Reason<NoContact>>) -> Vec<Answer> {
         Vec::from([("a".into(), a), ("w".into(), Ok(status("w", Role::Watchdog)))])
     }
 
@@ -176,7 +177,7 @@ mod tests {
             (bound(true), Ok(init("a")), "b keeps its vote for a, where web may run"),
             (bound(false), Ok(init("a")), "b has voted for a, where web may run; that vote ends in 3 s"),
             (paused, Ok(init("a")), "web is paused by eve on a"),
-            (init("b"), Err("it is off".to_string()), "a cannot be asked, and web may run there: it is off"),
+            (init("b"), Err("it is off".into()), "a cannot be asked, and web may run there: it is off"),
             (init("b"), Ok(status("a", Role::Secondary)), "web has the role secondary on a"),
         ] {
             let found = Objections::to("web", &here, &others(a));

@@ -91,7 +91,7 @@ fn a_reload_that_is_asked_for_while_another_is_under_way_reads_the_file_once_mor
     assert_eq!(told(&first).iter().map(|(conn, _)| *conn).collect::<Vec<_>>(), [1], "the others have not been served");
     assert_eq!(loads(&first), 1);
     let why = "no such file".to_owned();
-    let second = lab.handle(Input::ReloadFailed { why: why.clone(), report: why.clone() });
+    let second = lab.handle(Input::ReloadFailed { why: why.clone(), report: why.clone(), is_faulty: false });
     assert_eq!(told(&second), [2, 3, 4].map(|conn| (conn, ReloadReply::Refused(why.clone()))));
     assert_eq!(loads(&second), 0);
     assert_eq!(loads(&lab.handle(Input::Hangup)), 1, "and then all begins anew");

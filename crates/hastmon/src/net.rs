@@ -11,7 +11,6 @@ use std::task::{Poll, ready};
 use std::time::Duration;
 
 use hastmon_core::config::{Address, Family, Host, Key};
-use hastmon_core::wire::detail::HASTMON_IS_OFF;
 use hastmon_core::wire::frame::{self, HEADER_SIZE, Header, Version};
 use hastmon_core::wire::nv::List;
 use hastmon_core::wire::request::{Request, Via};
@@ -75,7 +74,7 @@ const LOOK_THERE: &str =
 pub(crate) fn in_words(error: &io::Error) -> String {
     use io::ErrorKind as Kind;
     let (meaning, system, to_do) = match error.kind() {
-        Kind::ConnectionRefused => (HASTMON_IS_OFF, "connection refused", "start it"),
+        Kind::ConnectionRefused => ("hastmon does not run there", "connection refused", "start it"),
         Kind::HostUnreachable => ("that host is not found", "no route to host", LOOK_THERE),
         Kind::TimedOut => ("that host does not answer", "timed out", LOOK_THERE),
         Kind::NetworkUnreachable | Kind::NetworkDown => {

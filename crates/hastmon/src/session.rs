@@ -24,6 +24,7 @@ use hastmon_core::config::{Key, Theirs};
 use hastmon_core::link::{Fault, LATE};
 use hastmon_core::wire::frame::{self, NETWORK_LIMIT, Version};
 use hastmon_core::wire::nv::List;
+use hastmon_core::wire::sentences::SECRETS_DIFFER;
 use hastmon_core::wire::tag;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -36,7 +37,7 @@ const REFUSAL: &str = "errmsg";
 /// The field by which a caller says that it has another secret than the one it has just proved to have, which is the one before.
 const ANOTHER: &str = "another";
 /// What to do, in the word that stands in the file in its short form and within a `key`.
-pub(crate) const SAME_SECRET: &str = "give both nodes the same `secret`";
+const SAME_SECRET: &str = "give both nodes the same `secret`";
 
 /// Why a session ended or did not come to be.
 #[derive(Debug, thiserror::Error)]
@@ -45,7 +46,7 @@ pub(crate) enum SessionError {
     #[error(transparent)]
     Net(#[from] NetError),
     /// The other side says no. Nothing proves that it was the other side.
-    #[error("refused: {}", .0.str(REFUSAL).unwrap_or("without a reason"))]
+    #[error("refused: {}", refusal_text(.0))]
     Refused(List),
     /// A key here and none there.
     #[error("not keyed: the peer has no key configured for this resource, and here is one: {SAME_SECRET}")]
@@ -81,7 +82,21 @@ pub(crate) enum SessionError {
     Noise(snow::Error),
 }
 
+/// The reason in a refusal, for display.
+pub(crate) fn refusal_text(refusal: &List) -> &str {
+    refusal.str(REFUSAL).map_or("without a reason", |text| SECRETS_DIFFER.read(text).1)
+}
+
 impl SessionError {
+    /// Whether the two nodes do not have the same secret, as found here or by the other side.
+    pub(crate) fn secrets_differ(&self) -> bool {
+        match self {
+            Self::PeerNotKeyed | Self::NotKeyedHere | Self::Mismatch => true,
+            Self::Refused(refusal) => refusal.str(REFUSAL).is_some_and(|text| SECRETS_DIFFER.read(text).0),
+            _ => false,
+        }
+    }
+
     /// What the other side is told of it, in its own terms.
     const fn for_the_peer(&self) -> Option<&'static str> {
         match self {
@@ -272,7 +287,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Open<S> {
     async fn or_tell<T>(&mut self, result: Result<T, SessionError>) -> Result<T, SessionError> {
         if let Some(why) = result.as_ref().err().and_then(SessionError::for_the_peer) {
             // The error is what counts, whether the other side hears of it or not.
-            let _ = self.put(&List::new().with_str(REFUSAL, why)).await;
+            let _ = self.put(&List::new().with_str(REFUSAL, &SECRETS_DIFFER.add_to(why))).await;
             let _ = self.stream.shutdown().await;
         }
         result

@@ -187,6 +187,8 @@ pub enum Loss {
     Refused(String),
     /// It is there, and has hung up or has another key. That may concern the resource of the first message alone.
     Unwelcome(String),
+    /// Its host is up, and nothing listens on the port.
+    NotListening(String),
     /// It is not reached, or the connection has broken.
     Failed(String),
 }

@@ -152,6 +152,8 @@ pub enum Input {
         why: String,
         /// Why, in as many lines as it takes, for who asked.
         report: String,
+        /// The file itself has errors.
+        is_faulty: bool,
     },
     /// Stop what runs here, then exit.
     Stop,

@@ -223,7 +223,7 @@ impl Links {
     }
 
     pub(super) fn on_lost(&mut self, now: Instant, id: LinkId, loss: Loss) {
-        let is_answer = !matches!(loss, Loss::Failed(_));
+        let is_answer = matches!(loss, Loss::Refused(_) | Loss::Unwelcome(_));
         let Some(mut link) = self.all.remove(&id) else {
             return self
                 .beside(id)
@@ -234,6 +234,7 @@ impl Links {
 
         let event = match loss {
             Loss::Refused(message) => SessionEvent::Refused { message, priority: None },
+            Loss::NotListening(why) => SessionEvent::NotListening(why),
             Loss::Unwelcome(why) | Loss::Failed(why) => SessionEvent::Failed(why),
         };
         let (State::Opening(first), true) = (link.state, is_answer) else {

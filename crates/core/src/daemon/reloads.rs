@@ -78,10 +78,10 @@ impl Daemon {
     }
 
     /// Nothing changes: why, in one line for the log, and in as many as it takes for who asked.
-    pub(super) fn on_reload_failed(&mut self, pass: &mut Pass<'_>, why: String, report: Option<String>) {
-        let report = report.unwrap_or_else(|| why.clone());
+    pub(super) fn on_reload_failed(&mut self, pass: &mut Pass<'_>, why: String, reply: Option<ReloadReply>) {
+        let reply = reply.unwrap_or_else(|| ReloadReply::Refused(why.clone()));
         pass.out.push(Action::Event(None, Event::ReloadFailed { why }));
-        self.on_reload_over(pass, &ReloadReply::Refused(report));
+        self.on_reload_over(pass, &reply);
     }
 
     /// Tells who asked for it, and begins the next one if it was asked for meanwhile.

@@ -64,7 +64,6 @@ use sha2::{Digest as _, Sha256};
 
 use self::rules::{Rule, is_off};
 use crate::config::Resource;
-use crate::fitness::LEAVING;
 use crate::time::{DRIFT_PER_CENT, Duration, Instant, Told};
 
 /// A time of somebody else's clock that has passed for certain when this time has passed here.
@@ -304,12 +303,6 @@ impl Refusal {
         self.after(Duration::MAX)
     }
 
-    /// The words of a vote that is kept for this node. Others say in words alone why nobody could have their votes; that one is kept, which they say
-    /// besides, need not be the reason.
-    pub(crate) fn kept_for(holder: &str) -> String {
-        Self::Kept { holder: holder.to_string() }.to_string()
-    }
-
     /// How long it will last, when that is known.
     pub const fn left(&self) -> Option<Duration> {
         match self {
@@ -335,7 +328,7 @@ impl fmt::Display for Refusal {
             Self::Stale => f.write_str("it has seen a higher epoch"),
             Self::Voters { ours } => write!(f, "its configuration has other nodes for the resource: {ours}"),
             Self::NotRecorded => f.write_str("it cannot write its vote to disk"),
-            Self::Leaving => f.write_str(LEAVING),
+            Self::Leaving => f.write_str("it is being stopped"),
         }?;
         match self.left() {
             Some(left) if !left.is_zero() => write!(f, " for another {}", Told(left)),

@@ -104,7 +104,7 @@ impl Polls {
             }
             Err(why) => {
                 remote.known = None;
-                remote.unreached.tell(base, remote.address.to_string(), why);
+                remote.unreached.tell(base, remote.address.to_string(), why.into());
                 // This silence has been counted in the round in which it was asked.
                 if remote.overdue {
                     remote.ask(base);

@@ -17,7 +17,7 @@ use crate::tenure::session::SessionId;
 use crate::tenure::unreached::Unreached;
 use crate::time::{Duration, Instant};
 use crate::types::State;
-use crate::wire::session::Refusal;
+use crate::wire::sentences;
 
 /// Answers come once in a heartbeat: with less than two heartbeats of silence, a late one would be taken for isolation.
 const LEAST_SILENT_HEARTBEATS: u32 = 2;
@@ -181,11 +181,11 @@ impl Secondaries {
                 let (ours, name) = (base.resource.priority, remote.address.to_string());
                 let busy_since = remote.busy_since.unwrap_or(now);
                 remote.lose(base, format!("refused: {message}"));
-                remote.busy_since = (message == Refusal::Busy.to_string()).then_some(busy_since);
+                remote.busy_since = (message == sentences::BUSY).then_some(busy_since);
                 let theirs = priority.filter(|theirs| *theirs < ours)?;
                 return Some(GiveUp::Outranked { remote: name, theirs, ours });
             }
-            SessionEvent::Failed(why) => remote.lose(base, why),
+            SessionEvent::Failed(why) | SessionEvent::NotListening(why) => remote.lose(base, why),
             // An original answers only when its `stop` is done. The one that this node replaces is silent because it hangs.
             SessionEvent::Silent(why) => {
                 let busy_since = remote.busy_since.unwrap_or(now);
@@ -337,7 +337,7 @@ impl Remote {
             base.event(Event::Disconnected { remote, why });
             base.call(Hook::Disconnect, "connection to a secondary lost");
         } else {
-            self.unreached.tell(base, remote, why);
+            self.unreached.tell(base, remote, why.into());
         }
     }
 

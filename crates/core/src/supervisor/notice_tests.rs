@@ -189,7 +189,7 @@ fn a_primary_without_the_lease_has_none_to_hand_over() {
 #[test]
 fn nothing_is_handed_over_while_no_other_node_could_win_the_lease() {
     let mut bench = of(Role::Primary, "priority 50", "");
-    let full = Unfit { vote: Some("it cannot write its vote to disk".to_string()), ..Unfit::default() };
+    let full = Unfit { vote: Some("it cannot write its vote to disk".into()), ..Unfit::default() };
     bench.on("c", |c| c.says.unfit = full.clone());
     let hands_over = |bench: &mut DaemonBench| {
         bench.take();

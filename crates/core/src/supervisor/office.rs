@@ -76,7 +76,7 @@ impl Supervisor {
             if tenure.shrugs_off(session, &event) {
                 return;
             }
-            if matches!(event, SessionEvent::Failed(_) | SessionEvent::Dead) {
+            if matches!(event, SessionEvent::Failed(_) | SessionEvent::NotListening(_) | SessionEvent::Dead) {
                 calm.lost += 1;
                 self.put_off(cx, RESTART_GRACE);
                 // A link that works again is used at once.

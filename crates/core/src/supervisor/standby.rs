@@ -9,16 +9,13 @@ use alloc::vec::Vec;
 use super::Supervisor;
 use crate::config::Resource;
 use crate::event::{GiveUp, RoleReason};
-use crate::fitness::{BROKEN_SCRIPT, NOT_READY, Unfit};
-use crate::lease::Refusal;
+use crate::fitness::{NoTakeover, NoVote, Unfit};
 use crate::pair::{is_fenced_pair, keeps_votes};
+use crate::reason::Reason;
 use crate::tenure::Members;
 use crate::time::{Duration, Instant};
 use crate::timing;
 use crate::types::{Role, State};
-
-/// How the reason begins why a node holds off that could not start it.
-pub(crate) const STARTS_HAVE_FAILED: &str = "its starts have failed";
 
 /// What the others are told of a `stop` that has failed: one of them may run the resource beside it.
 const NOT_STOPPED: &str = "stop has failed, it may still run there";
@@ -33,13 +30,11 @@ pub(crate) enum Standby {
     /// It does not, while the resource is paused.
     Paused,
     /// It does not before this time is over.
-    Waits(Duration, String),
-    /// It does not, because its script says so, and why.
-    NotReady(String),
+    Waits(Duration, Reason<NoTakeover>),
     /// It cannot: the votes that are left without the primary make no majority.
-    LacksVotes(String),
+    LacksVotes(Reason<NoTakeover>),
     /// It cannot, for another reason.
-    Cannot(String),
+    Cannot(Reason<NoTakeover>),
 }
 
 impl Standby {
@@ -52,18 +47,22 @@ impl Standby {
             }
             Self::Paused => "takes nothing over: paused".to_string(),
             Self::Waits(left, why) => format!("takes nothing over for another {} s: {why}", left.as_secs().max(1)),
-            Self::NotReady(why) => format!("cannot take over: {NOT_READY}: {why}"),
             Self::LacksVotes(why) | Self::Cannot(why) => format!("cannot take over: {why}"),
         }
     }
 
-    /// The same for the other nodes, in words that stay the same; nothing of a pause, which they know of.
-    fn told(self) -> Option<String> {
+    /// Why it would not take over. A pause is left out: all nodes know of it.
+    pub(crate) const fn obstacle(&self) -> Option<&Reason<NoTakeover>> {
         match self {
             Self::Takes(_) | Self::Fences(..) | Self::Paused => None,
-            Self::NotReady(_) => Some(NOT_READY.to_string()),
             Self::Waits(_, why) | Self::LacksVotes(why) | Self::Cannot(why) => Some(why),
         }
+    }
+
+    /// The obstacle for other nodes. It must stay the same between heartbeats, which a script's "20 s behind" does not.
+    fn told(self) -> Option<Reason<NoTakeover>> {
+        let why = self.obstacle()?;
+        Some(if why.kind == NoTakeover::NotReady { Reason::new(why.kind, "") } else { why.clone() })
     }
 }
 
@@ -98,49 +97,49 @@ pub(crate) fn standby(now: Instant, supervisor: &Supervisor) -> Option<Standby> 
         return Some(Standby::Paused);
     }
     let Some(lease) = supervisor.members() else {
-        return Some(Standby::Cannot("its worker has not reported yet".to_string()));
+        return Some(Standby::Cannot("its worker has not reported yet".into()));
     };
     if supervisor.stuck_for(now).is_some() {
-        return Some(Standby::Cannot("its worker says nothing".to_string()));
+        return Some(Standby::Cannot(Reason::new(NoTakeover::WorkerSilent, "")));
     }
     // Not those for which the guardian before has given up: the script may be back.
     let mut latest = supervisor.latest_failures();
     if let Some(failure) = latest.find(|failure| failure.outcome.shows_broken_script(failure.hook)) {
-        return Some(Standby::Cannot(format!("{BROKEN_SCRIPT}: {failure}")));
+        return Some(Standby::Cannot(Reason::new(NoTakeover::BrokenScript, failure.to_string())));
     }
     if let Some(why) = supervisor.why_faulty() {
-        return Some(Standby::Cannot(why.to_string()));
+        return Some(Standby::Cannot(why.into()));
     }
     if let Some(why) = supervisor.tenure().and_then(|tenure| tenure.not_ready()) {
-        return Some(Standby::NotReady(why.clone()));
+        return Some(Standby::Cannot(Reason::new(NoTakeover::NotReady, why)));
     }
     if let Some(left) = supervisor.holds_off(now) {
         return Some(Standby::Waits(left, why_holds_off(now, supervisor)));
     }
     if supervisor.peers().waits_for_the_other() {
         let why = "the new nodes of its file count when the other one of two hosts has that file, too";
-        return Some(Standby::Cannot(why.to_string()));
+        return Some(Standby::Cannot(why.into()));
     }
     if let Some(why) = too_few_votes(now, supervisor, lease) {
-        return Some(Standby::LacksVotes(why));
+        return Some(Standby::LacksVotes(why.into()));
     }
     let (fence, settings) = (&supervisor.peers().fence, supervisor.settings());
     if let Some(why) = &fence.cut_off {
-        return Some(Standby::Cannot(format!("this host is the one that is cut off: {why}")));
+        return Some(Standby::Cannot(format!("this host is the one that is cut off: {why}").into()));
     }
     let fails = fence.fails().zip(Some(settings.name.as_str())).or_else(|| fence.fails_for());
     if let Some((node, name)) = fails.filter(|_| keeps_votes(settings)) {
         return Some(Standby::Cannot(format!(
             "{node} has to be fenced first, and that has failed; it is tried again (hastmonctl history --resource {name})"
-        )));
+        ).into()));
     }
     if let Some(node) = kept_for_a_failed_stop(now, supervisor) {
-        return Some(Standby::Cannot(format!(
-            "stop has failed on {node}, which keeps the votes until it is stopped there"
-        )));
+        return Some(Standby::Cannot(
+            format!("stop has failed on {node}, which keeps the votes until it is stopped there").into(),
+        ));
     }
     if !supervisor.takes_over() {
-        return Some(Standby::Cannot("auto_takeover is off, an operator has to".to_string()));
+        return Some(Standby::Cannot("auto_takeover is off, an operator has to".into()));
     }
     if let Some((node, called)) = fence.under_way() {
         return Some(Standby::Fences(node.to_string(), now.since(called)));
@@ -159,16 +158,16 @@ fn kept_for_a_failed_stop(now: Instant, supervisor: &Supervisor) -> Option<&str>
     matches!(supervisor.peers().state_on(holder), Some((_, State::Failed))).then_some(holder)
 }
 
-fn why_holds_off(now: Instant, supervisor: &Supervisor) -> String {
+fn why_holds_off(now: Instant, supervisor: &Supervisor) -> Reason<NoTakeover> {
     let me = supervisor.peers().me();
     match supervisor.role_since() {
-        Some((_, RoleReason::GaveUp(why @ GiveUp::EndsOften { .. }))) => format!("{why} on {me}"),
+        Some((_, RoleReason::GaveUp(why @ GiveUp::EndsOften { .. }))) => format!("{why} on {me}").into(),
         Some((_, RoleReason::GaveUp(GiveUp::ScriptFails(_) | GiveUp::NotStopped { .. }))) => {
-            format!("its script could not be started on {me} a moment ago")
+            format!("its script could not be started on {me} a moment ago").into()
         }
         _ => {
-            let failed = supervisor.failures(now).next().map_or(String::new(), |failure| format!(" ({failure})"));
-            format!("{STARTS_HAVE_FAILED}{failed}")
+            let failed = supervisor.failures(now).next().map(ToString::to_string);
+            Reason::new(NoTakeover::StartsFailed, failed.unwrap_or_default())
         }
     }
 }
@@ -188,8 +187,8 @@ pub(super) fn why_keep_lease(now: Instant, supervisor: &Supervisor) -> Option<St
 }
 
 /// What is said of a vote that is kept for a holder as a rule: it is free when that one has been fenced.
-fn kept_as_required(settings: &Resource, holder: &str) -> Option<String> {
-    keeps_votes(settings).then(|| Refusal::kept_for(holder))
+fn kept_as_required(settings: &Resource, holder: &str) -> Option<Reason<NoVote>> {
+    keeps_votes(settings).then(|| Reason::kept_for(holder))
 }
 
 /// Why the votes of all but `primary` make no majority.
@@ -201,7 +200,7 @@ fn why_no_majority(now: Instant, supervisor: &Supervisor, lease: &Members, prima
     // They are free when it is fenced, and when it gives them back.
     let holder = primary.or_else(|| Some(peers.bound(now)?.holder));
     let kept = holder.and_then(|holder| kept_as_required(settings, holder));
-    let is_lost = |why: &&String| kept.as_ref() != Some(why);
+    let is_lost = |why: &&Reason<NoVote>| kept.as_ref() != Some(why);
     let mut lost: Vec<String> = lease
         .unfit()
         .filter(|(node, _)| counts(node))

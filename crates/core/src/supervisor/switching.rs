@@ -148,8 +148,8 @@ impl Supervisor {
         let there = switchover.to().and_then(|to| answers(to).or_else(|| self.peers.state_on(to)));
         let here = self.latest.state();
         let elsewhere = self.peers.runs_on().filter(|node| switchover.to().is_some_and(|to| to != *node));
-        let unfit = switchover.to().and_then(|to| lease?.why_no_takeover(to)).map(String::as_str);
-        if let Some(reply) = switchover.look(cx.now, self.role, here, there, elsewhere, unfit) {
+        let unfit = switchover.to().and_then(|to| lease?.why_no_takeover(to)).map(ToString::to_string);
+        if let Some(reply) = switchover.look(cx.now, self.role, here, there, elsewhere, unfit.as_deref()) {
             cx.out.push(reply);
             self.switchover = None;
         }

@@ -60,7 +60,7 @@ impl Tenure {
 
     /// Whether this says only that a node which was not there before still is not.
     pub(crate) fn shrugs_off(&mut self, session: SessionId, event: &SessionEvent) -> bool {
-        matches!(event, SessionEvent::Failed(_) | SessionEvent::Refused { .. })
+        matches!(event, SessionEvent::Failed(_) | SessionEvent::NotListening(_) | SessionEvent::Refused { .. })
             && self.members.as_mut().is_some_and(|members| members.forget_attempt(session))
     }
 

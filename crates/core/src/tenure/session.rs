@@ -36,6 +36,8 @@ pub enum SessionEvent {
     },
     /// Protocol 1: its link has died without a word, and a new one works.
     Dead,
+    /// The host is up, and nothing listens on the port.
+    NotListening(String),
     /// It could not be made, or is gone.
     Failed(String),
     /// The remote takes connections, but did not answer the handshake in time.

@@ -1,39 +1,40 @@
 //! Why another node is not reached, and what of that was told. A host that is off may give two reasons by turns, several times a minute.
 
 use alloc::collections::BTreeSet;
-use alloc::string::String;
+use alloc::string::{String, ToString as _};
 
 use super::base::Base;
 use crate::event::Event;
+use crate::reason::{NoContact, Reason};
 
 /// More reasons than a connection can fail for. Some have words of the other side: after that many they are told anew.
 const MAX_TOLD: usize = 16;
 
 #[derive(Debug, Default)]
 pub(crate) struct Unreached {
-    why: Option<String>,
+    why: Option<Reason<NoContact>>,
     /// What the administrator knows since the node was last connected.
     told: BTreeSet<String>,
 }
 
 impl Unreached {
     /// The reason that was found last.
-    pub(crate) const fn why(&self) -> Option<&String> {
+    pub(crate) const fn why(&self) -> Option<&Reason<NoContact>> {
         self.why.as_ref()
     }
 
     /// It is not reached, which is worth no word.
-    pub(crate) fn keep(&mut self, why: String) {
+    pub(crate) fn keep(&mut self, why: Reason<NoContact>) {
         self.why = Some(why);
     }
 
     /// It is not reached: tells each reason once.
-    pub(crate) fn tell(&mut self, base: &mut Base, remote: String, why: String) {
+    pub(crate) fn tell(&mut self, base: &mut Base, remote: String, why: Reason<NoContact>) {
         if self.told.len() == MAX_TOLD {
             self.told.clear();
         }
-        if self.told.insert(why.clone()) {
-            base.event(Event::Unreachable { remote, why: why.clone() });
+        if self.told.insert(why.to_string()) {
+            base.event(Event::Unreachable { remote, why: why.to_string() });
         }
         self.why = Some(why);
     }
@@ -41,8 +42,6 @@ impl Unreached {
 
 #[cfg(test)]
 mod tests {
-    use alloc::string::ToString as _;
-
     use super::*;
     use crate::tenure::Action;
     use crate::testing::Bench;
@@ -54,8 +53,8 @@ mod tests {
         let base = &mut bench.worker.tenure.as_mut().unwrap().base;
         let mut told = |unreached: &mut Unreached| {
             for why in ["no answer", "no route", "no answer", "no route"] {
-                unreached.tell(base, "b".to_string(), why.to_string());
-                assert_eq!(unreached.why().map(String::as_str), Some(why));
+                unreached.tell(base, "b".to_string(), why.into());
+                assert_eq!(unreached.why(), Some(&why.into()));
             }
             base.out.drain(..).filter(|action| matches!(action, Action::Event(Event::Unreachable { .. }))).count()
         };

@@ -4,16 +4,16 @@ use alloc::collections::BTreeSet;
 use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
+use core::fmt::Display;
 
-use crate::lease::Refusal;
 use crate::pair::{is_fenced_pair, is_pair, keeps_votes};
+use crate::reason::{NoContact, Reason};
 use crate::supervisor::Supervisor;
 use crate::supervisor::standby::{self, Standby};
 use crate::time::Instant;
 use crate::types::Role;
-use crate::wire::detail::HASTMON_IS_OFF;
 
-/// Why a node that calls refuses connections. That hastmon is off there is said as [`HASTMON_IS_OFF`] has it.
+/// Why a node that calls refuses connections.
 const LISTENS_ELSEWHERE: &str = "connection refused. Either its file has another address or port for it: copy the file from here, and call \
                                  hastmonctl reload there; or hastmon does not run there: start it";
 
@@ -75,14 +75,21 @@ pub(crate) struct Reserve {
     pub(crate) lacking: Vec<Lacking>,
     /// One of them has called, and was turned away: the network works.
     is_called: bool,
+    /// The nodes without a session, each with the kind of reason.
+    missing: Vec<(String, NoContact)>,
 }
 
 impl Reserve {
+    /// The nodes whose host is up while nothing listens on the daemon's port.
+    pub(crate) fn not_listening(&self) -> impl Iterator<Item = &String> {
+        self.missing.iter().filter(|(_, kind)| *kind == NoContact::NotListening).map(|(node, _)| node)
+    }
+
     /// None of the other nodes answers, not even that hastmon is off there: this host is cut off, rather than several others at once.
     pub(crate) fn is_alone(&self, voters: u32) -> bool {
-        let says_nothing = |lacking: &&Lacking| {
-            lacking.what == Lack::Reach && !lacking.why.contains(HASTMON_IS_OFF) && !lacking.why.contains("refused")
-        };
+        let has_answered =
+            |node: &String| self.missing.iter().any(|(of, kind)| of == node && *kind != NoContact::Other);
+        let says_nothing = |lacking: &&Lacking| lacking.what == Lack::Reach && !has_answered(&lacking.node);
         let silent = u32::try_from(self.lacking.iter().filter(says_nothing).count()).unwrap_or(u32::MAX);
         !self.is_called && silent > 1 && silent.saturating_add(1) == voters
     }
@@ -105,7 +112,7 @@ pub(crate) fn reserve(now: Instant, supervisor: &Supervisor) -> Option<Reserve> 
     let lease = supervisor.members()?;
     let (peers, settings) = (supervisor.peers(), supervisor.settings());
     let mut lacking = Vec::new();
-    let mut lacks = |node: &str, what, why: &str| {
+    let mut lacks = |node: &str, what, why: &dyn Display| {
         lacking.push(Lacking { node: node.to_string(), what, why: why.to_string() });
     };
     let words = peers.words(now, settings);
@@ -115,8 +122,8 @@ pub(crate) fn reserve(now: Instant, supervisor: &Supervisor) -> Option<Reserve> 
     for (node, why) in &missing {
         match unreached(node) {
             // Its worker lives, so as a rule its daemon does, too.
-            Lack::Answer if why.starts_with(HASTMON_IS_OFF) => lacks(node, Lack::Answer, LISTENS_ELSEWHERE),
-            Lack::Reach if peers.fence.turned_off() == Some(node) => lacks(node, Lack::Reach, TURNED_OFF),
+            Lack::Answer if why.kind == NoContact::NotListening => lacks(node, Lack::Answer, &LISTENS_ELSEWHERE),
+            Lack::Reach if peers.fence.turned_off() == Some(node) => lacks(node, Lack::Reach, &TURNED_OFF),
             what => lacks(node, what, why),
         }
     }
@@ -131,17 +138,17 @@ pub(crate) fn reserve(now: Instant, supervisor: &Supervisor) -> Option<Reserve> 
         unheard.for_each(|node| {
             let was_heard = words.contains_key(node.as_str()) || peers.fence.silent_for(now, node).is_some();
             let why = if was_heard { "it is not heard any more" } else { "nothing was heard of it yet" };
-            lacks(node, Lack::Reach, why);
+            lacks(node, Lack::Reach, &why);
         });
     }
     for (node, _) in lease.answers().filter(|(node, _)| !words.contains_key(node)) {
-        peers.why_turned_away(node).into_iter().for_each(|why| lacks(node, Lack::Call, why));
+        peers.why_turned_away(node).into_iter().for_each(|why| lacks(node, Lack::Call, &why));
     }
     let differ = words.keys().filter(|node| supervisor.has_another_secret(node));
-    differ.for_each(|node| lacks(node, Lack::Secret, SAME_SECRET));
+    differ.for_each(|node| lacks(node, Lack::Secret, &SAME_SECRET));
     // Votes that are kept on purpose lack nothing.
     let is_meant = supervisor.is_paused() || keeps_votes(settings);
-    let holder = peers.bound(now).filter(|_| is_meant).map(|bound| Refusal::kept_for(bound.holder));
+    let holder = peers.bound(now).filter(|_| is_meant).map(|bound| Reason::kept_for(bound.holder));
     let votes =
         lease.unfit().map(|(node, unfit)| (node, unfit.vote)).chain([(peers.me(), peers.why_no_vote(now, true))]);
     for (node, why) in votes.filter(|(_, why)| *why != holder) {
@@ -149,23 +156,20 @@ pub(crate) fn reserve(now: Instant, supervisor: &Supervisor) -> Option<Reserve> 
     }
 
     let idle = lease.answers().filter(|(_, heard)| heard.role == Role::Init).map(|(node, _)| node);
-    let (mut successors, mut idle) = (0, idle.collect::<BTreeSet<_>>());
-    match standby::standby(now, supervisor) {
-        Some(Standby::Takes(_) | Standby::Fences(..)) => successors += 1,
-        Some(Standby::Cannot(why) | Standby::LacksVotes(why) | Standby::NotReady(why) | Standby::Waits(_, why)) => {
-            lacks(peers.me(), Lack::Takeover, &why)
-        }
-        Some(Standby::Paused) | None => {}
-    }
+    let (mut successors, mut idle) = (0_u32, idle.collect::<BTreeSet<_>>());
+    let standby = standby::standby(now, supervisor);
+    successors += u32::from(matches!(standby, Some(Standby::Takes(_) | Standby::Fences(..))));
+    let mut obstacles = Vec::from_iter(standby.as_ref().and_then(Standby::obstacle).map(|why| (peers.me(), why)));
     for (node, word) in words {
         match (word.role, lease.why_no_takeover(node)) {
             _ if word.silent_for.is_some() => {}
             (Role::Secondary, None) => successors += 1,
-            (Role::Secondary, Some(why)) => lacks(node, Lack::Takeover, why),
+            (Role::Secondary, Some(why)) => obstacles.push((node, why)),
             (Role::Init, _) => _ = idle.insert(node),
             (Role::Primary | Role::Watchdog, _) => {}
         }
     }
+    obstacles.iter().for_each(|(node, why)| lacks(node, Lack::Takeover, why));
     // Beside one that takes over they may be meant to be so.
     let next = format!("hastmonctl role secondary {} there", settings.name);
     idle.into_iter().filter(|_| successors == 0).for_each(|node| lacks(node, Lack::Role, &next));
@@ -174,7 +178,9 @@ pub(crate) fn reserve(now: Instant, supervisor: &Supervisor) -> Option<Reserve> 
     let votes = votes.checked_sub(needed(supervisor));
     let may_fail = votes.unwrap_or(0).min(successors);
     let is_called = settings.nodes.iter().any(|node| peers.why_turned_away(node).is_some());
-    Some(Reserve { votes, may_fail: if runs(now, supervisor) { may_fail } else { 0 }, lacking, is_called })
+    let may_fail = if runs(now, supervisor) { may_fail } else { 0 };
+    let missing = missing.into_iter().map(|(node, why)| (node, why.kind)).collect();
+    Some(Reserve { votes, may_fail, lacking, is_called, missing })
 }
 
 /// Whether it runs somewhere, and may be taken over.

@@ -6,21 +6,19 @@ use alloc::vec::Vec;
 
 use crate::config::{DIGEST, PARTS};
 use crate::failures::Failure;
+use crate::fitness::NoTakeover;
 use crate::hooks::Hook;
 use crate::lease::voter::Voter;
 use crate::lease::{FOR_EVER, Voters};
-use crate::pause::Pause;
 use crate::supervisor::Supervisor;
-use crate::supervisor::standby::{self, STARTS_HAVE_FAILED, Standby};
+use crate::supervisor::standby::{self, Standby};
 use crate::time::{Duration, Instant};
 use crate::told::reserve::{self, Lack, needed, reserve};
 use crate::told::whereabouts::{Whereabouts, whereabouts};
 use crate::types::{Role, State};
 use crate::ways;
-use crate::wire::detail::{Detail, Difference, LostWay, NodeDetail, Protection, Trouble};
+use crate::wire::detail::{Detail, Difference, LostWay, NodeDetail, Protection, Trouble, TroubleKind};
 
-/// How a trouble begins that tells of a `stop` which has failed here.
-pub const STOP_HAS_FAILED: &str = "stop has failed";
 /// What protects a primary that was forced.
 const UNASKED: &str =
     ": forced by an operator, nobody was asked; the lease protects it again when a majority votes for it";
@@ -87,7 +85,7 @@ pub(crate) fn detail(now: Instant, supervisor: &Supervisor, no_turn: Option<Stri
 /// Adds that nodes are not reached at some of their addresses: nothing is lost by that, but a reserve.
 pub(crate) fn add_ways(detail: &mut Detail, lost: Vec<LostWay>) {
     let told = lost.iter().map(|way| format!("{} not reached at {}", way.node, way.address));
-    detail.troubles.extend(told.map(|text| Trouble { is_grave: false, text }));
+    detail.troubles.extend(told.map(|text| Trouble::new(false, text)));
     detail.lost_ways = lost;
 }
 
@@ -95,7 +93,7 @@ pub(crate) fn add_ways(detail: &mut Detail, lost: Vec<LostWay>) {
 pub(crate) fn add_hardware_watchdog(detail: &mut Detail, armed: Option<&Result<Duration, String>>) {
     detail.hardware_watchdog = armed.cloned();
     if let Some(Err(_)) = armed {
-        detail.troubles.push(Trouble { is_grave: false, text: "the hardware watchdog is not armed".to_string() });
+        detail.troubles.push(Trouble::new(false, "the hardware watchdog is not armed".to_string()));
     }
 }
 
@@ -173,6 +171,7 @@ fn add_lease(detail: &mut Detail, now: Instant, supervisor: &Supervisor) {
     detail.no_votes = supervisor.peers().no_votes().map(ToString::to_string);
     detail.waits = supervisor.tenure().and_then(|tenure| tenure.waits(now));
     if let Some(reserve) = reserve(now, supervisor) {
+        detail.not_listening = reserve.not_listening().cloned().collect();
         detail.may_fail = Some(reserve.may_fail);
         detail.lacking = reserve.lacking.iter().map(|lacking| (lacking.node.clone(), lacking.in_words())).collect();
     }
@@ -181,9 +180,7 @@ fn add_lease(detail: &mut Detail, now: Instant, supervisor: &Supervisor) {
     detail.standby = standby.and_then(|standby| match standby {
         Standby::Takes(after) => Some(after),
         Standby::Fences(..) => Some(Duration::ZERO),
-        Standby::Paused | Standby::Waits(..) | Standby::NotReady(_) | Standby::LacksVotes(_) | Standby::Cannot(_) => {
-            None
-        }
+        Standby::Paused | Standby::Waits(..) | Standby::LacksVotes(_) | Standby::Cannot(_) => None,
     });
 }
 
@@ -202,8 +199,8 @@ pub(crate) fn failed_starts(now: Instant, supervisor: &Supervisor, detail: &Deta
     let lease = supervisor.members();
     let others = lease.into_iter().flat_map(|lease| lease.unfit());
     let others = others.filter_map(|(node, unfit)| {
-        let said = unfit.takeover.as_ref()?.strip_prefix(STARTS_HAVE_FAILED)?;
-        let said = said.strip_prefix(" (").and_then(|said| said.strip_suffix(')')).unwrap_or("its start has failed");
+        let why = unfit.takeover.filter(|why| why.kind == NoTakeover::StartsFailed)?;
+        let said = if why.detail.is_empty() { "its start has failed" } else { &why.detail };
         Some(format!("on {node}: {said}"))
     });
     here.chain(others).collect()
@@ -213,7 +210,7 @@ fn paused_by(detail: &Detail) -> Option<Trouble> {
     let (node, paused) = detail.pause.as_ref()?;
     let left = paused.left.map(|left| format!("for another {} s", left.as_secs()));
     let until = left.unwrap_or_else(|| "until it is resumed".to_string());
-    Some(Trouble { is_grave: false, text: format!("paused by {} on {node} {until}", paused.by) })
+    Some(Trouble::new(false, format!("paused by {} on {node} {until}", paused.by)))
 }
 
 /// A standby that a primary wants to be off, and cannot turn off.
@@ -234,22 +231,26 @@ pub(crate) fn to_be_moved(supervisor: &Supervisor) -> Option<String> {
 /// What follows from a `stop` that has failed here.
 fn not_stopped(supervisor: &Supervisor) -> Option<String> {
     if supervisor.may_still_run() {
-        return Some(format!("{STOP_HAS_FAILED}, it may still run here"));
+        return Some("stop has failed, it may still run here".to_string());
     }
     let is_old = "so this node goes on with the script or parts of before: mend that, and type hastmonctl reload again";
-    supervisor.could_not_exchange().then(|| format!("{STOP_HAS_FAILED}, {is_old}"))
+    supervisor.could_not_exchange().then(|| format!("stop has failed, {is_old}"))
 }
 
 /// What is not as it should be: that it is paused, then the gravest first.
 fn troubles(now: Instant, supervisor: &Supervisor, detail: &Detail, whereabouts: &Whereabouts) -> Vec<Trouble> {
     let role = supervisor.role();
     let paused = paused_by(detail);
-    let mut troubles = Vec::from_iter(not_stopped(supervisor).map(|text| Trouble { is_grave: true, text }));
+    let mut troubles = Vec::from_iter(not_stopped(supervisor).map(|text| Trouble {
+        is_grave: true,
+        kind: TroubleKind::StopFailed,
+        text,
+    }));
     if role == Role::Init {
         return paused.into_iter().chain(troubles).collect();
     }
     let state = supervisor.state();
-    let mut add = |is_grave: bool, text: String| troubles.push(Trouble { is_grave, text });
+    let mut add = |is_grave: bool, text: String| troubles.push(Trouble::new(is_grave, text));
     let failed_starts = failed_starts(now, supervisor, detail);
     failed_starts.iter().for_each(|failed| add(true, failed.clone()));
     if detail.runs_on.is_none() && role == Role::Primary {
@@ -278,22 +279,28 @@ fn troubles(now: Instant, supervisor: &Supervisor, detail: &Detail, whereabouts:
     if let Some(why) = &supervisor.peers().fence.cut_off {
         add(true, format!("this host is cut off: {why}"));
     }
-    if let Some(standby @ Standby::NotReady(_)) = standby::standby(now, supervisor).filter(|_| detail.runs_on.is_none())
-    {
-        add(true, standby.in_words());
+    let standby = standby::standby(now, supervisor);
+    let obstacle = standby.as_ref().and_then(Standby::obstacle).map(|why| why.kind);
+    if obstacle == Some(NoTakeover::NotReady) && detail.runs_on.is_none() {
+        detail.standby_told.iter().for_each(|standby| add(true, standby.clone()));
     }
     if let Some(in_reach) = detail.in_reach.filter(|in_reach| *in_reach < detail.voters) {
         add(in_reach < needed(supervisor), votes_told(now, supervisor, detail, in_reach));
     }
-    let is_news = |told: &String| failed_starts.is_empty() || !told.contains(STARTS_HAVE_FAILED);
+    let is_news = |kind: Option<NoTakeover>| failed_starts.is_empty() || kind != Some(NoTakeover::StartsFailed);
     // With all nodes in reach nothing else would say so before it matters.
     let is_complete = detail.in_reach.is_some_and(|in_reach| in_reach >= detail.voters);
     if is_complete && detail.standby.is_none() && detail.pause.is_none() {
-        detail.standby_told.iter().filter(|told| is_news(told)).for_each(|standby| add(false, standby.clone()));
+        detail.standby_told.iter().filter(|_| is_news(obstacle)).for_each(|standby| add(false, standby.clone()));
     }
     // In a pause they keep their votes on purpose.
     if is_complete && detail.pause.is_none() {
-        others_lacking(detail).filter(is_news).for_each(|lacking| add(false, lacking));
+        let kind_on = |node: &str| Some(supervisor.members()?.why_no_takeover(node)?.kind);
+        let lacking = reserve(now, supervisor).unwrap_or_default().lacking;
+        let others = lacking
+            .iter()
+            .filter(|of| of.node != detail.node && (of.what != Lack::Takeover || is_news(kind_on(&of.node))));
+        others.for_each(|of| add(false, format!("{} {}", of.node, of.in_words())));
     }
     if let Some(silent_for) = supervisor.stuck_for(now) {
         add(true, format!("worker silent for {} s", silent_for.as_secs()));
@@ -394,13 +401,13 @@ pub(crate) fn lines(role: Role, detail: &Detail) -> Vec<(String, String)> {
 /// By whom, where, since when and for how long, and what is known of the votes for the primary.
 fn paused(role: Role, detail: &Detail) -> Option<String> {
     let (node, paused) = detail.pause.as_ref()?;
-    let told = Pause { version: 0, node: node.clone(), paused: Some(paused.clone()) }.to_string();
+    let told = paused.describe(node);
     let kept = match &detail.kept {
         Some((_, votes)) if role == Role::Primary => format!("; kept by {votes} of {} votes", detail.voters),
         Some((primary, votes)) => format!("; kept for {primary} by {votes} of {} votes", detail.voters),
         None => String::new(),
     };
-    Some(format!("{}{kept}", told.trim_start_matches("paused ")))
+    Some(format!("{told}{kept}"))
 }
 
 fn lease_line(detail: &Detail) -> String {

@@ -9,14 +9,12 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::nv::{Fields, List};
+use super::sentences::{NOT_LISTENING, STOP_FAILED};
 use crate::pause::Paused;
 use crate::types::{Role, State};
 
 /// Items of one list in a message that are read: nodes and settings are fewer.
 const MAX_ITEMS: usize = 4096;
-
-/// How the reason begins why a node is not reached whose host answers: what was left running there goes on.
-pub const HASTMON_IS_OFF: &str = "hastmon does not run there";
 
 /// What keeps two nodes from running the resource.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -48,8 +46,26 @@ impl Protection {
 pub struct Trouble {
     /// The resource does not run, may run where it should not, or is of no use to some who need it; otherwise it only lacks a reserve.
     pub is_grave: bool,
+    /// The only part that a decision may depend on.
+    pub kind: TroubleKind,
     /// What, in a few words.
     pub text: String,
+}
+
+/// The troubles that hastmonctl treats specially.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TroubleKind {
+    /// A `stop` failed on this node.
+    StopFailed,
+    /// Any other trouble.
+    Other,
+}
+
+impl Trouble {
+    /// A trouble that is only displayed.
+    pub const fn new(is_grave: bool, text: String) -> Self {
+        Self { is_grave, kind: TroubleKind::Other, text }
+    }
 }
 
 /// A setting that another node has otherwise in its file.
@@ -171,6 +187,8 @@ pub struct Detail {
     pub may_fail: Option<u32>,
     /// The nodes that cannot be counted on now: each with what it lacks, and why.
     pub lacking: Vec<(String, String)>,
+    /// Those of `lacking` whose host is up while nothing listens on the daemon's port.
+    pub not_listening: Vec<String>,
     /// How often it has ended by itself of late, when it does not stay up here.
     pub ended: Option<u32>,
 }
@@ -197,8 +215,7 @@ impl Detail {
     /// A node that was left with the resource during a pause: it ran there last, hastmon is off there, and nothing has given back the vote of this node.
     pub fn left_on(&self) -> Option<&str> {
         let (holder, _) = self.bound.as_ref().filter(|(holder, _)| *holder != self.node && self.runs_on.is_none())?;
-        let is_off = |(node, what): &(String, String)| node == holder && what.contains(HASTMON_IS_OFF);
-        (self.pause.is_some() && self.lacking.iter().any(is_off)).then_some(holder)
+        (self.pause.is_some() && self.not_listening.contains(holder)).then_some(holder)
     }
 
     /// Appends the fields of resource number `i`.
@@ -269,11 +286,19 @@ impl Detail {
             list = list.with_str(&format!("around{i}.{j}"), trouble);
         }
         for (j, (node, what)) in self.lacking.iter().enumerate() {
-            list = list.with_str(&format!("lacking{i}.{j}"), node).with_str(&format!("lacks{i}.{j}"), what);
+            // A node's first entry says why it is not reached.
+            let is_first = self.lacking.iter().position(|(other, _)| other == node) == Some(j);
+            let what =
+                if is_first && self.not_listening.contains(node) { NOT_LISTENING.add_to(what) } else { what.clone() };
+            list = list.with_str(&format!("lacking{i}.{j}"), node).with_str(&format!("lacks{i}.{j}"), &what);
         }
         for (j, trouble) in self.troubles.iter().enumerate() {
+            let text = match trouble.kind {
+                TroubleKind::StopFailed => STOP_FAILED.add_to(&trouble.text),
+                TroubleKind::Other => trouble.text.clone(),
+            };
             list = list
-                .with_str(&format!("trouble{i}.{j}"), &trouble.text)
+                .with_str(&format!("trouble{i}.{j}"), &text)
                 .with_u8(&format!("is_grave{i}.{j}"), u8::from(trouble.is_grave));
         }
         for (j, node) in self.nodes.iter().enumerate() {
@@ -315,6 +340,7 @@ impl Detail {
         let span = |field: &str| fields.u64(&name(field)).map(Duration::from_micros);
         let word = text("protection")?;
         let item = |field: &str, j: usize| fields.str(&format!("{field}{i}.{j}")).map(ToOwned::to_owned);
+        let (lacking, not_listening) = decode_lacking(fields, i);
         Some(Self {
             node: text("node")?,
             protection: Protection::ALL.into_iter().find(|known| known.as_str() == word).unwrap_or_default(),
@@ -345,15 +371,11 @@ impl Detail {
             hardware_watchdog: span("reset_us").map(Ok).or_else(|| text("no_reset").map(Err)),
             may_fail: count("may_fail"),
             ended: count("ended"),
-            lacking: (0..MAX_ITEMS).map_while(|j| item("lacking", j).zip(item("lacks", j))).collect(),
+            lacking,
+            not_listening,
             script: (0..MAX_ITEMS).map_while(|j| item("script", j)).collect(),
             around: (0..MAX_ITEMS).map_while(|j| item("around", j)).collect(),
-            troubles: (0..MAX_ITEMS)
-                .map_while(|j| {
-                    let is_grave = fields.u8(&format!("is_grave{i}.{j}"))? != 0;
-                    Some(Trouble { is_grave, text: item("trouble", j)? })
-                })
-                .collect(),
+            troubles: (0..MAX_ITEMS).map_while(|j| decode_trouble(fields, i, j)).collect(),
             nodes: (0..MAX_ITEMS).map_while(|j| NodeDetail::decode(fields, i, j)).collect(),
             differences: (0..MAX_ITEMS)
                 .map_while(|j| {
@@ -377,6 +399,26 @@ impl Detail {
                 .collect(),
         })
     }
+}
+
+/// `lacking` and `not_listening` of resource number `i`.
+fn decode_lacking(fields: Fields<'_>, i: usize) -> (Vec<(String, String)>, Vec<String>) {
+    let item = |j: usize| fields.str(&format!("lacking{i}.{j}")).zip(fields.str(&format!("lacks{i}.{j}")));
+    let (mut lacking, mut not_listening) = (Vec::new(), Vec::new());
+    for (node, what) in (0..MAX_ITEMS).map_while(item) {
+        let (is_marked, what) = NOT_LISTENING.read(what);
+        not_listening.extend(is_marked.then(|| node.to_owned()));
+        lacking.push((node.to_owned(), what.to_owned()));
+    }
+    (lacking, not_listening)
+}
+
+/// Trouble number `j` of resource number `i`.
+fn decode_trouble(fields: Fields<'_>, i: usize, j: usize) -> Option<Trouble> {
+    let is_grave = fields.u8(&format!("is_grave{i}.{j}"))? != 0;
+    let (is_marked, text) = STOP_FAILED.read(fields.str(&format!("trouble{i}.{j}"))?);
+    let kind = if is_marked { TroubleKind::StopFailed } else { TroubleKind::Other };
+    Some(Trouble { is_grave, kind, text: text.to_owned() })
 }
 
 fn micros(span: Duration) -> u64 {
@@ -403,7 +445,7 @@ mod tests {
         let lease = (any::<u64>(), any::<bool>(), option::of(span()), option::of((text(), span())));
         let counts = (option::of(any::<u32>()), option::of(any::<u32>()), any::<u32>(), any::<u32>());
         let words = (text(), select(&Protection::ALL[..]), many(option::of(text()), 4));
-        let trouble = (any::<bool>(), text()).prop_map(|(is_grave, text)| Trouble { is_grave, text });
+        let trouble = (any::<bool>(), text()).prop_map(|(is_grave, text)| Trouble::new(is_grave, text));
         let difference = (text(), text(), text(), text()).prop_map(|(node, setting, here, there)| Difference {
             node,
             setting,
@@ -434,6 +476,7 @@ mod tests {
         (lease, counts, words, lists, pause, lacking).prop_map(|(lease, counts, words, lists, pause, lacking)| Detail {
             may_fail: lacking.0,
             lacking: lacking.1,
+            not_listening: Vec::new(),
             is_bound_old: lacking.2,
             hardware_watchdog: lacking.3,
             ended: lacking.4,

@@ -15,6 +15,7 @@ pub mod nv;
 pub mod peer;
 pub mod reply;
 pub mod request;
+pub mod sentences;
 pub mod session;
 pub mod signature;
 pub mod tag;

@@ -10,11 +10,13 @@ use alloc::vec::Vec;
 
 use super::Lacks;
 use super::nv::{List, nth};
+use super::sentences::{self, NO_TAKEOVER, NO_VOTE};
 use crate::config::{MAX_NAME_LEN, MAX_SHARED, Shared};
 use crate::fence::missed::Missed;
-use crate::fitness::Unfit;
+use crate::fitness::{Unfit, clean};
 use crate::lease::{Ask, Release, Verdict, Voters};
 use crate::pause::{MAX_VERSION, Pause, Paused, operator};
+use crate::reason::Reason;
 use crate::time::Duration;
 use crate::types::{Role, State};
 
@@ -157,9 +159,6 @@ const CMD_COMPLAINT: u8 = 2;
 const CMD_RELEASE: u8 = 3;
 const CMD_FENCED: u8 = 4;
 const CMD_FETCH: u8 = 5;
-
-/// The fields of an [`Unfit`], in its order.
-const UNFIT: [&str; 5] = ["no_vote", "no_takeover", "script", "parts", "trouble"];
 
 impl Hello {
     /// The message.
@@ -342,9 +341,7 @@ impl Heard {
             .with_flag("forced", self.is_forced)
             .with_flag("needs_primary", self.unfit.needs_primary)
             .with_some(self.misses.as_deref(), with_missed);
-        let unfit = UNFIT.into_iter().zip(self.unfit.as_array());
-        unfit
-            .fold(list, |list, (name, why)| list.with_some(why.as_ref(), |list, why| list.with_str(name, why)))
+        with_unfit(list, &self.unfit)
             .with_some(self.pause.as_ref(), with_pause)
             .with_some(self.verdict.as_ref(), with_verdict)
     }
@@ -373,7 +370,7 @@ impl Heard {
             is_forced: list.flag("forced"),
             pause: pause(list)?,
             misses: missed(list),
-            unfit: Unfit { needs_primary: list.flag("needs_primary"), ..Unfit::told(UNFIT.map(|name| list.str(name))) },
+            unfit: unfit(list),
         })
     }
 
@@ -393,6 +390,36 @@ impl Heard {
             && later.no_fetch.is_none()
             && pause(self) == pause(later)
             && self.misses == later.misses
+    }
+}
+
+fn with_unfit(list: List, unfit: &Unfit) -> List {
+    let vote = unfit.vote.as_ref().map(|why| sentences::encode(NO_VOTE, why));
+    let takeover = unfit.takeover.as_ref().map(|why| sentences::encode(NO_TAKEOVER, why));
+    let texts = [
+        ("no_vote", &vote),
+        ("no_takeover", &takeover),
+        ("script", &unfit.script),
+        ("parts", &unfit.parts),
+        ("trouble", &unfit.trouble),
+    ];
+    texts
+        .into_iter()
+        .fold(list, |list, (name, text)| list.with_some(text.as_ref(), |list, text| list.with_str(name, text)))
+}
+
+/// The texts end up in logs and on terminals, so they are cleaned here.
+fn unfit(list: &List) -> Unfit {
+    fn cleaned<K>(why: Reason<K>) -> Reason<K> {
+        Reason::new(why.kind, clean(&why.detail))
+    }
+    Unfit {
+        vote: list.str("no_vote").map(|text| cleaned(sentences::decode(NO_VOTE, text))),
+        takeover: list.str("no_takeover").map(|text| cleaned(sentences::decode(NO_TAKEOVER, text))),
+        needs_primary: list.flag("needs_primary"),
+        script: list.str("script").map(clean),
+        parts: list.str("parts").map(clean),
+        trouble: list.str("trouble").map(clean),
     }
 }
 

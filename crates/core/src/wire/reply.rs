@@ -10,6 +10,7 @@ use core::time::Duration;
 
 use super::detail::Detail;
 use super::nv::{Fields, List};
+use super::sentences::FAULTY_FILE;
 use super::{Lacks, error_number};
 use crate::config::MAX_NODES;
 use crate::types::{ErrorCode, Role, State};
@@ -37,6 +38,8 @@ pub enum ReloadReply {
     Done(String),
     /// Nothing has changed: why, in words that may have many lines.
     Refused(String),
+    /// Nothing has changed because the file has errors, with which the daemon would not start either.
+    Faulty(String),
 }
 
 impl ReloadReply {
@@ -45,6 +48,7 @@ impl ReloadReply {
         match self {
             Self::Done(changes) => List::new().with_str("changes", changes),
             Self::Refused(why) => List::new().with_i16("error", ErrorCode::Invalid.to_wire()).with_str("errmsg", why),
+            Self::Faulty(report) => Self::Refused(FAULTY_FILE.add_to(report)).encode(),
         }
     }
 
@@ -52,7 +56,11 @@ impl ReloadReply {
     pub fn decode(list: &List) -> Result<Self, Lacks> {
         let text = |name: &str| list.str(name).map(ToOwned::to_owned).ok_or_else(|| Lacks::field(name));
         match error_number(list.fields(), "error") {
-            Some(number) => Ok(Self::Refused(text("errmsg").unwrap_or_else(|_| format!("error {number}")))),
+            Some(number) => Ok(match list.str("errmsg").map(|why| FAULTY_FILE.read(why)) {
+                Some((true, report)) => Self::Faulty(report.to_owned()),
+                Some((false, why)) => Self::Refused(why.to_owned()),
+                None => Self::Refused(format!("error {number}")),
+            }),
             None => text("changes").map(Self::Done),
         }
     }

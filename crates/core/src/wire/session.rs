@@ -125,7 +125,7 @@ pub enum Refusal {
     #[error("Token is wrong or no longer valid: begin the handshake anew.")]
     WrongToken,
     /// Too many handshakes for the resource are half done, or its worker is being started again.
-    #[error("Busy: try again.")]
+    #[error("{}", super::sentences::BUSY)]
     Busy,
     /// The resource has a key here, and the request has no signature.
     #[error("Request is not signed: give both nodes the same key (algorithm and secret).")]

@@ -236,18 +236,16 @@ fn complete_names(args: &CtlArgs, of: Names) -> Result<u8, ControlError> {
 }
 
 fn reload(args: &CtlArgs) -> Result<u8, ControlError> {
-    match ask_within(&control_in_use(args)?, &Request::Reload, ReloadReply::decode, Some(RELOAD_TIME))? {
-        ReloadReply::Done(changes) => done(&format!("The configuration is in force. Resources: {changes}.\n")),
-        ReloadReply::Refused(why) => {
-            // Of the file, not of what is the case now.
-            let is_faulty = why.contains("error: ");
-            let restart =
-                if is_faulty { ". Do not restart it before the file is mended: it would not start" } else { "" };
-            let why = why.trim_end();
-            log_sink::report(&format!("{why}\nhastmon goes on with the configuration that it had{restart}."));
-            Ok(sysexits::CONFIG)
-        }
-    }
+    let (why, advice) =
+        match ask_within(&control_in_use(args)?, &Request::Reload, ReloadReply::decode, Some(RELOAD_TIME))? {
+            ReloadReply::Done(changes) => {
+                return done(&format!("The configuration is in force. Resources: {changes}.\n"));
+            }
+            ReloadReply::Refused(why) => (why, ""),
+            ReloadReply::Faulty(why) => (why, ". Do not restart it before the file is mended: it would not start"),
+        };
+    log_sink::report(&format!("{}\nhastmon goes on with the configuration that it had{advice}.", why.trim_end()));
+    Ok(sysexits::CONFIG)
 }
 
 /// With `-f`, so many events of before are shown.

@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 
 use hastmon_core::config::{Address, Config, Host, Resource};
+use hastmon_core::reason::{NoContact, Reason};
 use hastmon_core::trial::Answer;
 use hastmon_core::wire::inquiry::Inquiry;
 use hastmon_core::wire::reply::{Entry, Reply, ResourceStatus, StatusReply};
@@ -31,14 +32,14 @@ pub(crate) fn ask_others(config: &Config, resource: &Resource) -> Result<Vec<Ans
             |address: &Address| resource.others.iter().any(|(known, name)| name == node && known.same_place(address));
         let why =
             || answers.iter().find(|(address, _)| is_there(address)).and_then(|(_, answer)| answer.as_ref().err());
-        let why = || why().cloned().unwrap_or_else(|| "nothing answers as this node".to_string());
+        let why = || why().cloned().unwrap_or_else(|| "nothing answers as this node".into());
         (node.clone(), said.cloned().ok_or_else(why))
     };
     Ok(resource.nodes.iter().filter(|node| *node != me).map(of).collect())
 }
 
 /// What is said at each address at which another node may be.
-async fn ask_all(config: &Config, resource: &Resource) -> Vec<(Address, Result<ResourceStatus, String>)> {
+async fn ask_all(config: &Config, resource: &Resource) -> Vec<(Address, Result<ResourceStatus, Reason<NoContact>>)> {
     let source: Option<IpAddr> = match config.listen.host {
         Host::Ip(ip) if !ip.is_unspecified() => Some(ip),
         _ => None,
@@ -61,14 +62,14 @@ async fn ask_all(config: &Config, resource: &Resource) -> Vec<(Address, Result<R
     asked.join_all().await
 }
 
-async fn ask(call: Call) -> Result<ResourceStatus, String> {
-    let (line, answer) = Box::new(call).open().await.map_err(|error| error.to_string())?;
+async fn ask(call: Call) -> Result<ResourceStatus, Reason<NoContact>> {
+    let (line, answer) = Box::new(call).open().await.map_err(|error| Reason::new(error.kind(), error.to_string()))?;
     line.close().await;
     match StatusReply::decode(&answer).map_err(|error| error.to_string())? {
         Reply::Entries(entries) => match entries.into_iter().next() {
             Some(Entry { outcome: Ok(status), .. }) => Ok(status),
-            _ => Err("it does not know the resource".to_string()),
+            _ => Err("it does not know the resource".into()),
         },
-        Reply::Failed(error) => Err(format!("error {error}")),
+        Reply::Failed(error) => Err(format!("error {error}").into()),
     }
 }

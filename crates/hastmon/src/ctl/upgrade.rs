@@ -14,6 +14,7 @@ use hastmon_core::pause::Paused;
 use hastmon_core::types::{Role, State};
 use hastmon_core::wire::reply::{Entry, PauseReply, ResourceStatus};
 use hastmon_core::wire::request::{ALL_RESOURCES, Request};
+use hastmon_core::wire::sentences::BY_UPGRADE;
 
 use self::service::Service;
 use crate::cli::CtlArgs;
@@ -30,8 +31,6 @@ const PAUSE: Duration = Duration::from_secs(600);
 const PATIENCE: Duration = Duration::from_secs(60);
 /// How often is looked meanwhile.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
-/// Follows the name of the operator in the pause of an upgrade.
-const BY_UPGRADE: &str = " (upgrade)";
 
 /// What this node has to do with a resource; after the restart it has to be so again.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -298,8 +298,7 @@ pub(crate) mod tests {
         runs_on: Option<&str>,
         troubles: &[(bool, &str)],
     ) -> Entry<ResourceStatus> {
-        let troubles =
-            troubles.iter().map(|(is_grave, text)| Trouble { is_grave: *is_grave, text: (*text).to_string() });
+        let troubles = troubles.iter().map(|(is_grave, text)| Trouble::new(*is_grave, (*text).to_string()));
         let detail =
             Detail { runs_on: runs_on.map(ToString::to_string), troubles: troubles.collect(), ..Detail::default() };
         let status = ResourceStatus {

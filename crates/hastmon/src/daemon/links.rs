@@ -7,6 +7,7 @@ use std::rc::Rc;
 
 use hastmon_core::config::{Address, Host};
 use hastmon_core::daemon::{Input, LinkCall, LinkId, Loss};
+use hastmon_core::reason::NoContact;
 use hastmon_core::wire::nv::List;
 use tokio::sync::mpsc;
 
@@ -14,7 +15,7 @@ use super::News;
 use crate::net::{Dialer, literal};
 use crate::outbox::{Refused, outbox};
 use crate::resolver::Resolver;
-use crate::session::SessionError;
+use crate::session::{SessionError, refusal_text};
 use crate::ways::{Call, CallError, Closing, Heard, Kept};
 
 /// Messages that may wait for a node to read them: the few that the core leaves unanswered, and the last words of all resources.
@@ -107,11 +108,10 @@ impl Links {
 
 fn loss_of(error: &CallError, called: &[Address], has_key: bool) -> Loss {
     match error {
-        CallError::Session(SessionError::Refused(list)) => {
-            Loss::Refused(list.str("errmsg").unwrap_or("without a reason").to_string())
-        }
+        CallError::Session(SessionError::Refused(list)) => Loss::Refused(refusal_text(list).to_string()),
         CallError::HungUp { from } => Loss::Unwelcome(format!("{error}. {}", why_strange(from, called, has_key))),
         CallError::Session(_) => Loss::Unwelcome(error.to_string()),
+        _ if error.kind() == NoContact::NotListening => Loss::NotListening(error.to_string()),
         CallError::Net(_) | CallError::Another(_) | CallError::Everywhere(_) => Loss::Failed(error.to_string()),
     }
 }

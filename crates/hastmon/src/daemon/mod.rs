@@ -355,12 +355,13 @@ impl Shell {
             }
             Err(error) => {
                 let why = error.to_string();
+                let is_faulty = matches!(error, ReloadError::Load(LoadError::Faulty { .. }));
                 let report = match error {
                     ReloadError::Load(LoadError::Faulty { report, .. }) => report,
                     ReloadError::Parts(faults) => faults.join("\n"),
                     _ => why.clone(),
                 };
-                Input::ReloadFailed { why, report }
+                Input::ReloadFailed { why, report, is_faulty }
             }
         }
     }

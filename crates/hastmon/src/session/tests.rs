@@ -290,7 +290,7 @@ fn a_first_message_by_somebody_without_the_key_opens_no_session() {
         let answered = respond(theirs, Some(key("one"))).await;
         assert!(matches!(answered, Err(SessionError::Unproven)), "{answered:?}");
         // A node with another secret says so before it hangs up.
-        assert!(!answered.unwrap_err().to_string().contains(SAME_SECRET));
+        assert!(!answered.unwrap_err().secrets_differ());
     });
 }
 

@@ -6,6 +6,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use hastmon_core::config::{Address, Key};
+use hastmon_core::reason::{NoContact, Reason};
 use hastmon_core::wire::nv::List;
 use hastmon_core::wire::{tag, way};
 use tokio::sync::mpsc;
@@ -32,7 +33,7 @@ pub(crate) enum CallError {
     Another(String),
     /// No address works, each for its own reason or all for one.
     #[error("{0}")]
-    Everywhere(String),
+    Everywhere(Reason<NoContact>),
 }
 
 /// All that is needed to call a node. While it has several ways the key is kept, because one that is lost is called again.
@@ -102,6 +103,16 @@ impl Call {
 }
 
 impl CallError {
+    /// The kind of failure, for decisions.
+    pub(crate) fn kind(&self) -> NoContact {
+        match self {
+            Self::Net(error) if error.is_refused() => NoContact::NotListening,
+            Self::Session(error) if error.secrets_differ() => NoContact::SecretsDiffer,
+            Self::Everywhere(why) => why.kind,
+            _ => NoContact::Other,
+        }
+    }
+
     /// Whether it is what a node does that does not know the address of its caller.
     fn wants_tag(&self) -> bool {
         match self {
@@ -161,12 +172,15 @@ impl Calls {
         if let Some(answer) = failed.iter().position(|(_, error)| is_answer(error)) {
             return failed.swap_remove(answer).1;
         }
+        // A refused connection at any address shows that the host is up.
+        let is_up = failed.iter().any(|(_, error)| error.kind() == NoContact::NotListening);
+        let kind = if is_up { NoContact::NotListening } else { NoContact::Other };
         let told: Vec<(usize, String)> = failed.iter().map(|(at, error)| (*at, error.to_string())).collect();
         if let Some((_, first)) = told.first().filter(|(_, first)| told.iter().all(|(_, why)| why == first)) {
-            return CallError::Everywhere(first.clone());
+            return CallError::Everywhere(Reason::new(kind, first));
         }
         let told = told.iter().filter_map(|(at, why)| Some(format!("{}: {why}", self.way(*at)?)));
-        CallError::Everywhere(told.collect::<Vec<_>>().join("; "))
+        CallError::Everywhere(Reason::new(kind, told.collect::<Vec<_>>().join("; ")))
     }
 
     /// Calls at one address, and tells what comes of it. `joins`: the link is up already.

@@ -20,7 +20,7 @@ fn a_new_name_for_the_same_script_gets_no_vote_before_the_old_one_has_ended() {
             (config.resources[0].name, config.resources[0].exec) = ("new".to_string(), script.into());
             bench.reload(config);
             assert_eq!(begins(&mut bench), !waits);
-            let why = bench.daemon.resources()[0].peers().why_no_vote(bench.now, true).unwrap();
+            let why = bench.daemon.resources()[0].peers().why_no_vote(bench.now, true).unwrap().to_string();
             assert_eq!(why.ends_with("has ended there, which is made of the same"), waits, "{why}");
             bench.ends(old);
             assert_eq!(begins(&mut bench), waits);

@@ -112,7 +112,11 @@ fn there_is_one_at_a_time_and_who_asks_meanwhile_gets_the_next() {
     assert!(later.iter().all(|conn| answer_to_reload(&bench, *conn).is_none()));
     assert_eq!(loads(&bench), 1, "the file may have changed since it was read");
     bench.take();
-    bench.give(Input::ReloadFailed { why: "line 1".to_string(), report: "line 1\nline 2".to_string() });
+    bench.give(Input::ReloadFailed {
+        why: "line 1".to_string(),
+        report: "line 1\nline 2".to_string(),
+        is_faulty: false,
+    });
     for conn in later {
         assert_eq!(answer_to_reload(&bench, conn), Some(ReloadReply::Refused("line 1\nline 2".to_string())));
     }

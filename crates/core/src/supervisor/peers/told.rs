@@ -7,8 +7,10 @@ use alloc::vec::Vec;
 use super::Peers;
 use super::peer::{Peer, Word};
 use crate::config::{Address, Resource};
+use crate::fitness::NoVote;
 use crate::lease::voter::{Bound, Voter};
 use crate::lease::{Refusal, with_drift};
+use crate::reason::Reason;
 use crate::time::{Duration, Instant};
 use crate::types::{Role, State};
 use crate::wire::detail::Difference;
@@ -21,33 +23,35 @@ impl Peers {
     }
 
     /// Why nobody could have the vote of this node if a primary failed now; `without_time`: in words that stay the same.
-    pub(crate) fn why_no_vote(&self, now: Instant, without_time: bool) -> Option<String> {
+    pub(crate) fn why_no_vote(&self, now: Instant, without_time: bool) -> Option<Reason<NoVote>> {
         if self.no_votes().is_some() {
-            return Some(Refusal::NotRecorded.to_string());
+            return Some(Refusal::NotRecorded.into());
         }
         if self.is_leaving {
-            return Some(Refusal::Leaving.to_string());
+            return Some(Refusal::Leaving.into());
         }
         if let Some(old) = &self.follows {
-            return Some(alloc::format!("it waits until {old} has ended there, which is made of the same"));
+            return Some(alloc::format!("it waits until {old} has ended there, which is made of the same").into());
         }
-        let Some(voter) = &self.voter else { return Some("it has not read yet what it has promised".to_string()) };
+        let Some(voter) = &self.voter else { return Some("it has not read yet what it has promised".into()) };
         if let Some(node) = self.may_still_be_paused(now) {
             return Some(alloc::format!(
                 "it has no record of its votes, and what was paused may still run on {node}: start hastmon there. If {node} is off for certain, restart \
                  hastmon on {}",
                 self.me
-            ));
+            ).into());
         }
         if let Some(bound) = self.outlasts_pause(now) {
-            return Some(alloc::format!("its vote is kept for {} for as long as a pause was to last", bound.holder));
+            return Some(
+                alloc::format!("its vote is kept for {} for as long as a pause was to last", bound.holder).into(),
+            );
         }
         let bound = voter.bound(now).filter(|bound| bound.kept && bound.holder != self.me);
         let kept = bound.map(|bound| Refusal::Kept { holder: bound.holder.to_string() });
         // Who renews has the vote all the same, and for longer than that wait.
         let is_renewed = !self.pause.is_paused() && voter.bound(now).is_some_and(|bound| bound.holds);
         let why = voter.why_waits(now).filter(|_| !is_renewed).or(kept)?;
-        Some(if without_time { why.without_time() } else { why }.to_string())
+        Some(if without_time { why.without_time() } else { why }.into())
     }
 
     /// The vote is still kept for a pause that is over: its holder has not heard of that, or this node could not tell how long it was off.

@@ -55,7 +55,7 @@ fn a_standby_whose_script_says_that_it_is_not_ready_takes_nothing_over_until_it_
     assert_eq!(says(&bench), "cannot take over: its script says that it is not ready: 20 s behind");
     let before = told(&mut bench, b);
     lags(&mut bench, 21);
-    assert_eq!((told(&mut bench, b), before.takeover.as_deref()), (before.clone(), Some(NOT_READY)));
+    assert_eq!((told(&mut bench, b), before.has(NoTakeover::NotReady)), (before.clone(), true));
     bench.give(Input::Gone { conn: b, why: None });
     bench.lose("b", "no answer");
     bench.wait(s(60));
@@ -71,7 +71,7 @@ fn the_vote_of_the_primary_does_not_count_for_who_replaces_it() {
     bench.lose("c", "no answer");
     let why = "1 of 3 votes in reach without b, needs 2";
     assert_eq!(says(&bench), format!("cannot take over: {why}"));
-    assert_eq!(told(&mut bench, b).takeover.as_deref(), Some(why));
+    assert_eq!(told(&mut bench, b).takeover.map(|why| why.to_string()).as_deref(), Some(why));
 }
 
 #[test]
@@ -81,7 +81,7 @@ fn a_standby_with_another_secret_tells_the_others_so() {
     bench.others.turns_away = Some(Loss::Unwelcome("the keys differ".to_string()));
     bench.reload(lease_config(&["b", "c"], "", "secret \"another one\""));
     let b = bench.peer("b", Role::Primary, 100, State::Run);
-    let told = told(&mut bench, b).takeover;
+    let told = told(&mut bench, b).takeover.map(|why| why.to_string());
     assert_eq!(told.as_deref(), Some("1 of 3 votes in reach without b, needs 2 (c: the keys differ)"));
     // Why a node is off its neighbours see for themselves.
     let (mut bench, _) = healthy();
@@ -97,13 +97,13 @@ fn a_full_disk_is_a_vote_less_here_and_elsewhere() {
     let why = "1 of 3 votes in reach without b, needs 2 (a: it cannot write its vote to disk)";
     assert_eq!(says(&bench), format!("cannot take over: {why}"));
     assert_eq!(bench.line("votes").as_deref(), Some("none are given: no space left"));
-    assert_eq!(told(&mut bench, b).vote.as_deref(), Some("it cannot write its vote to disk"));
+    assert_eq!(told(&mut bench, b).vote, Some("it cannot write its vote to disk".into()));
     bench.take();
     bench.give(Input::Room(Ok(())));
     assert!(bench.told().contains(&crate::event::Event::VotesAgain));
     assert_eq!(says(&bench), "would take over in about 4.0 s");
 
-    let full = Unfit { vote: Some("it cannot write its vote to disk".to_string()), ..Unfit::default() };
+    let full = Unfit { vote: Some("it cannot write its vote to disk".into()), ..Unfit::default() };
     bench.on("c", |c| c.says.unfit = full.clone());
     assert!(says(&bench).ends_with("needs 2 (c: it cannot write its vote to disk)"), "{}", says(&bench));
 }
@@ -126,10 +126,7 @@ fn one_of_two_hosts_that_cannot_have_the_other_one_fenced_promises_nothing() {
 
 #[test]
 fn votes_that_are_kept_until_a_primary_has_been_fenced_count() {
-    let kept = || Unfit {
-        vote: Some(crate::lease::Refusal::Kept { holder: "b".to_string() }.to_string()),
-        ..Unfit::default()
-    };
+    let kept = || Unfit { vote: Some(Reason::kept_for("b")), ..Unfit::default() };
     for (inside, promise) in [("fence /off fence_required on", "would take over"), ("fence /off", "cannot take over")] {
         let mut bench = DaemonBench::with_lease("", inside);
         bench.set_role(Role::Secondary);
@@ -164,7 +161,7 @@ fn a_node_whose_starts_have_failed_says_for_how_long_it_holds_off_and_why() {
     bench.peer("c", Role::Watchdog, 100, State::Run);
     let why = "its starts have failed (start: exit code 1)";
     assert_eq!(says(&bench), format!("takes nothing over for another 60 s: {why}"));
-    assert_eq!(told(&mut bench, b).takeover.as_deref(), Some(why));
+    assert_eq!(told(&mut bench, b).takeover.map(|why| why.to_string()).as_deref(), Some(why));
     for seq in 10..71 {
         bench.wait(s(1));
         bench.beat(b, seq, State::Run, None);
@@ -195,7 +192,7 @@ fn a_script_that_cannot_be_started_takes_nothing_over() {
     bench.wait(s(1));
     let why = "its script does not work: status: could not be started: /r: gone";
     assert_eq!(says(&bench), format!("cannot take over: {why}"));
-    assert_eq!(told(&mut bench, b).takeover.as_deref(), Some(why));
+    assert_eq!(told(&mut bench, b).takeover.map(|why| why.to_string()).as_deref(), Some(why));
 }
 
 #[test]
@@ -222,7 +219,7 @@ fn a_part_that_cannot_work_here_is_told_here_and_elsewhere_and_warned_of_once() 
     assert_eq!(look(&mut bench, Err(why.to_string())), [format!("the resource cannot run on this node: {why}")]);
     assert_eq!(look(&mut bench, Err(why.to_string())), [""; 0], "it is known");
     assert_eq!(says(&bench), format!("cannot take over: {why}"));
-    assert_eq!(told(&mut bench, b).takeover.as_deref(), Some(why));
+    assert_eq!(told(&mut bench, b).takeover.map(|why| why.to_string()).as_deref(), Some(why));
     assert_eq!(look(&mut bench, Ok(())).len(), 1);
     assert_eq!(says(&bench), "would take over in about 4.0 s");
 }
@@ -247,8 +244,11 @@ fn a_pause_is_no_secret_and_no_fault() {
 #[test]
 fn what_another_node_says_cannot_steer_a_terminal_or_fill_a_log() {
     let long = "x".repeat(2 * MAX_TOLD);
-    let told = Unfit::told([Some("a\u{1b}[2J\nb"), None, Some(&long), None, None]);
-    assert_eq!((told.vote.as_deref(), told.takeover), (Some("a[2Jb"), None));
+    let (mut bench, _) = healthy();
+    let said = Unfit { vote: Some("a\u{1b}[2J\nb".into()), script: Some(long), ..Unfit::default() };
+    bench.on("c", |c| c.says.unfit = said.clone());
+    let told = bench.daemon.resources()[0].members().unwrap().heard_of("c").unwrap().unfit.clone();
+    assert_eq!((told.vote, told.takeover), (Some("a[2Jb".into()), None));
     assert_eq!(told.script.unwrap().len(), MAX_TOLD);
 }
 

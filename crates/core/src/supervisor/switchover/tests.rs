@@ -148,7 +148,7 @@ fn the_way_back_is_open_until_it_runs_there_though_an_operator_has_to_take_over(
     };
     // Else `b` would try on for ever.
     assert_eq!(told_by(State::Starting), None);
-    assert_eq!(told_by(State::Run).as_deref(), Some("auto_takeover is off, an operator has to"));
+    assert_eq!(told_by(State::Run), Some("auto_takeover is off, an operator has to".into()));
 }
 
 #[test]

@@ -3,11 +3,12 @@
 use alloc::string::String;
 
 use super::Members;
-use super::member::{Member, REFUSED};
+use super::member::Member;
 use crate::config::Resource;
 use crate::fence::{Testimony, Witness};
-use crate::fitness::Unfit;
+use crate::fitness::{NoTakeover, Unfit};
 use crate::pause::Pause;
+use crate::reason::{NoContact, Reason};
 use crate::time::Instant;
 use crate::types::Role;
 use crate::wire::peer::Heard;
@@ -60,13 +61,13 @@ impl Members {
     }
 
     /// The nodes that are not in reach, and why, as far as that was told.
-    pub(crate) fn unreached(&self, settings: &Resource) -> impl Iterator<Item = (String, &String)> {
+    pub(crate) fn unreached(&self, settings: &Resource) -> impl Iterator<Item = (String, &Reason<NoContact>)> {
         self.list.iter().filter_map(|member| member.why_missing(settings))
     }
 
     /// Whether the daemon of a node turns this one away: as a rule its file does not have the resource.
     pub(crate) fn is_refused_by(&self, settings: &Resource, node: &str) -> bool {
-        self.unreached(settings).any(|(missing, why)| missing == node && why.starts_with(REFUSED))
+        self.unreached(settings).any(|(missing, why)| missing == node && why.kind == NoContact::Refused)
     }
 
     /// What keeps each node in reach from its part when a primary fails.
@@ -76,7 +77,7 @@ impl Members {
     }
 
     /// Why a node would not take over, as it says.
-    pub(crate) fn why_no_takeover(&self, node: &str) -> Option<&String> {
+    pub(crate) fn why_no_takeover(&self, node: &str) -> Option<&Reason<NoTakeover>> {
         self.heard_of(node)?.unfit.takeover.as_ref()
     }
 

@@ -6,6 +6,7 @@ use alloc::vec::Vec;
 use super::member::Member;
 use super::{Candidacy, Members, STEP_PARTS};
 use crate::event::Event;
+use crate::fitness::NoTakeover;
 use crate::hooks::Hook;
 use crate::lease::claim::Outcome;
 use crate::lease::{Refusal, Verdict};
@@ -65,7 +66,7 @@ impl Members {
         let ours = (is_broken, base.resource.priority, self.claim.me());
         let is_better = |member: &&Member| {
             let node = member.node.as_deref().unwrap_or_default();
-            let theirs = |heard: &Heard| (heard.unfit.has_broken_script(), heard.priority, node);
+            let theirs = |heard: &Heard| (heard.unfit.has(NoTakeover::BrokenScript), heard.priority, node);
             member.heard.as_ref().is_some_and(|heard| heard.role == Role::Secondary && theirs(heard) < ours)
         };
         u32::try_from(self.list.iter().filter(is_better).count()).unwrap_or(u32::MAX)

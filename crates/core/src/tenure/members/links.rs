@@ -3,7 +3,6 @@
 use alloc::format;
 use alloc::string::{String, ToString};
 
-use super::member::REFUSED;
 use super::member::{Link, Member};
 use super::{Members, News};
 use crate::event::Event;
@@ -11,6 +10,7 @@ use crate::hooks::Hook;
 use crate::lease::claim::{Claim, Outcome};
 use crate::lease::{FOR_EVER, with_drift};
 use crate::pair::is_fenced_pair;
+use crate::reason::{NoContact, Reason};
 use crate::tenure::action::Action;
 use crate::tenure::base::Base;
 use crate::tenure::session::SessionEvent;
@@ -37,8 +37,11 @@ impl Members {
             SessionEvent::Welcome(node) if is_next => self.on_next_up(now, base, link, &node),
             SessionEvent::Welcome(node) => self.on_up(now, base, link, node),
             SessionEvent::Heard(heard) => self.on_heard(now, base, link, *heard),
-            SessionEvent::Failed(why) | SessionEvent::Silent(why) => self.on_lost(now, base, link, why),
-            SessionEvent::Refused { message, .. } => self.on_lost(now, base, link, format!("{REFUSED}{message}")),
+            SessionEvent::Failed(why) | SessionEvent::Silent(why) => self.on_lost(now, base, link, why.into()),
+            SessionEvent::NotListening(why) => self.on_lost(now, base, link, Reason::new(NoContact::NotListening, why)),
+            SessionEvent::Refused { message, .. } => {
+                self.on_lost(now, base, link, Reason::new(NoContact::Refused, message))
+            }
             SessionEvent::Dead => {
                 let dead = self.list.iter_mut().find(|member| member.is(link) && member.next.is_none());
                 dead.into_iter().for_each(|member| member.call_next(base));
@@ -113,7 +116,7 @@ impl Members {
     }
 
     /// A connection could not be made, or is gone.
-    fn on_lost(&mut self, now: Instant, base: &mut Base, link: SessionId, why: String) {
+    fn on_lost(&mut self, now: Instant, base: &mut Base, link: SessionId, why: Reason<NoContact>) {
         if let Some(member) = self.list.iter_mut().find(|member| member.next == Some(link)) {
             member.lose_next(base, why);
         } else if let Some(member) = self.list.iter_mut().find(|member| member.is(link)) {

@@ -9,6 +9,7 @@ use crate::fence::Witness;
 use crate::fitness::Unfit;
 use crate::hooks::Hook;
 use crate::lease::{Ask, Refusal};
+use crate::reason::{NoContact, Reason};
 use crate::tenure::action::Action;
 use crate::tenure::base::Base;
 use crate::tenure::session::SessionId;
@@ -21,8 +22,6 @@ use crate::wire::peer::{Heard, Said};
 /// while a node is missing, and nobody is told that they do not answer.
 const MAX_FRIENDS_CALLED: usize = 64;
 
-/// How the reason begins why a node is missing whose daemon answers, and does not want this connection.
-pub(super) const REFUSED: &str = "refused: ";
 /// Why a node that counts other voters and this one do not vote for each other.
 pub(super) const OTHER_NODES: &str = "its file has other nodes for the resource: put the same file on all nodes, and stop hastmon on one that is no longer in it";
 
@@ -173,16 +172,17 @@ impl Member {
     }
 
     /// The next connection could not be made. The one in use goes on.
-    pub(super) fn lose_next(&mut self, base: &mut Base, why: String) {
+    pub(super) fn lose_next(&mut self, base: &mut Base, why: impl Into<Reason<NoContact>>) {
         self.next = None;
         if self.is_outdated {
             let remote = self.name();
-            self.unreached.tell(base, remote, why);
+            self.unreached.tell(base, remote, why.into());
         }
     }
 
     /// The connection, or the attempt to make it, has come to nothing.
-    pub(super) fn lose(&mut self, base: &mut Base, why: String) {
+    pub(super) fn lose(&mut self, base: &mut Base, why: impl Into<Reason<NoContact>>) {
+        let why = why.into();
         let was_up = self.is_up();
         self.link = Link::Down;
         self.drop_next(base);
@@ -193,7 +193,7 @@ impl Member {
             return;
         }
         if was_up {
-            base.event(Event::Disconnected { remote, why });
+            base.event(Event::Disconnected { remote, why: why.to_string() });
             if core::mem::take(&mut self.script_knows) {
                 base.call(Hook::Disconnect, "connection to a secondary lost");
             }
@@ -226,7 +226,7 @@ impl Member {
     }
 
     /// Why it is not in reach, as the log has it.
-    pub(super) fn why_missing(&self, resource: &Resource) -> Option<(String, &String)> {
+    pub(super) fn why_missing(&self, resource: &Resource) -> Option<(String, &Reason<NoContact>)> {
         let why = self.unreached.why().filter(|_| !self.is_up() || self.is_outdated)?;
         let node = self.node.as_deref().or_else(|| resource.node_at(&self.address));
         // A friend that is no node is not missed.
@@ -240,11 +240,11 @@ impl Member {
         let mut unfit = heard.unfit.clone();
         let holder = heard.bound.as_ref().filter(|holder| heard.bound_kept && *holder != me);
         // The end of this node's lease frees it.
-        unfit.vote.take_if(|why| heard.bound.as_deref() == Some(me) && *why == Refusal::kept_for(me));
-        unfit.vote = unfit.vote.or_else(|| Some(Refusal::kept_for(holder?)));
+        unfit.vote.take_if(|why| heard.bound.as_deref() == Some(me) && *why == Reason::kept_for(me));
+        unfit.vote = unfit.vote.or_else(|| Some(Reason::kept_for(holder?)));
         let refused = heard.verdict.as_ref().and_then(|verdict| verdict.refused.as_ref());
         if needs.is_some_and(|ours| heard.counts_others_than(ours)) || matches!(refused, Some(Refusal::Voters { .. })) {
-            unfit.vote = Some(OTHER_NODES.to_string());
+            unfit.vote = Some(OTHER_NODES.into());
         }
         Some((self.node.as_deref()?, unfit))
     }

@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 
 use super::Members;
 use super::member::{Link, Member, OTHER_NODES};
-use crate::fitness::Unfit;
+use crate::fitness::{NoTakeover, Unfit};
 use crate::lease::Refusal;
 use crate::tenure::base::Base;
 use crate::tenure::session::RemoteReport;
@@ -83,7 +83,7 @@ impl Members {
                 Some(format!("{node} would not get the votes: {OTHER_NODES}"))
             }
             Some(Heard { unfit: Unfit { parts: Some(why), .. }, .. }) => Some(format!("{node} cannot run it: {why}")),
-            Some(Heard { unfit: unfit @ Unfit { takeover: Some(why), .. }, .. }) if unfit.is_not_ready() => {
+            Some(Heard { unfit: unfit @ Unfit { takeover: Some(why), .. }, .. }) if unfit.has(NoTakeover::NotReady) => {
                 Some(format!("{node} is not to have it: {why}"))
             }
             Some(heard) if heard.state == State::Unknown && heard.unfit.script.is_none() => {

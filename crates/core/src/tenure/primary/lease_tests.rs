@@ -62,7 +62,7 @@ fn what_a_failed_start_has_left_is_stopped_when_another_node_runs_it() {
 /// A primary beside nodes that would not take the resource over.
 fn alone() -> Cluster {
     let mut cluster = Cluster::new(Role::Primary, &["b", "c"], "", "attempts 3");
-    cluster.peers.iter_mut().for_each(|peer| peer.unfit.takeover = Some("its starts have failed".to_string()));
+    cluster.peers.iter_mut().for_each(|peer| peer.unfit.takeover = Some("its starts have failed".into()));
     cluster
 }
 
@@ -172,7 +172,7 @@ fn a_script_that_cannot_be_started_is_no_reason_to_give_up_what_no_other_node_wo
     let mut cluster = Cluster::new(Role::Primary, &["b", "c"], "", "");
     cluster.wait(s(2));
     for peer in ["b", "c"] {
-        cluster.peer(peer).unfit.takeover = Some("its starts have failed".to_string());
+        cluster.peer(peer).unfit.takeover = Some("its starts have failed".into());
     }
     cluster.wait(s(2));
     without_script(&mut cluster, s(60));

@@ -154,7 +154,9 @@ impl Others {
                     Ok((_, Other { is_mute: true, .. })) => return None,
                     Ok(_) => SessionEvent::Up,
                     Err(Loss::Refused(message)) => SessionEvent::Refused { message, priority: Some(1) },
-                    Err(Loss::Failed(why) | Loss::Unwelcome(why)) => SessionEvent::Failed(why),
+                    Err(Loss::Failed(why) | Loss::NotListening(why) | Loss::Unwelcome(why)) => {
+                        SessionEvent::Failed(why)
+                    }
                 },
             ),
             OriginalAction::SendHeartbeat { link, seq, .. } => {

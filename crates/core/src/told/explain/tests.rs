@@ -222,17 +222,17 @@ fn what_a_pause_has_left_running_is_not_said_to_run_nowhere() {
     pause(&mut bench, None);
     bench.beat(b, 2, State::Run, Some(Ask { kept: true, ..DaemonBench::ask_of("b", Kind::Vote, 4) }));
     bench.give(Input::Gone { conn: b, why: None });
-    let told = |bench: &mut DaemonBench, why: &str| {
-        bench.lose("b", why);
+    let told = |bench: &mut DaemonBench, loss: crate::daemon::Loss| {
+        bench.on("b", |b| b.away = Some(loss.clone()));
         bench.wait(s(1));
         let troubles = bench.detail().troubles;
         troubles.into_iter().map(|trouble| (trouble.is_grave, trouble.text)).collect::<Vec<_>>()
     };
-    let off = told(&mut bench, "hastmon does not run there (connection refused): start it");
+    let off = told(&mut bench, crate::daemon::Loss::NotListening("any wording".into()));
     assert!(off.contains(&(false, "may still run on b, where hastmon is off".to_string())), "{off:?}");
     assert!(off.iter().all(|(is_grave, _)| !is_grave), "{off:?}");
     says(&explained(&bench).why, "r may still run on b: it was paused there, and hastmon is off there now");
-    let dead = told(&mut bench, "that host does not answer (timed out)");
+    let dead = told(&mut bench, crate::daemon::Loss::Failed("hastmon does not run there".into()));
     let may_run = "may run on b, which had the lease last and is not heard here";
     assert!(dead.contains(&(true, may_run.to_string())), "{dead:?}");
 }

@@ -46,7 +46,7 @@ fn a_node_that_is_off_leaves_nothing_in_reserve_and_is_named_with_the_reason() {
 #[test]
 fn votes_alone_are_not_enough_when_nobody_would_take_over() {
     let why = "unit nginx: there is no such unit";
-    let unfit = Unfit { takeover: Some(why.to_string()), ..Unfit::default() };
+    let unfit = Unfit { takeover: Some(why.into()), ..Unfit::default() };
     let mut bench = cluster(Some(Role::Secondary), &[]);
     bench.on("b", |b| b.says.unfit = unfit.clone());
     assert_eq!(of(&bench), (0, Vec::from([format!("b would not take over: {why}")])));
@@ -76,7 +76,7 @@ fn a_standby_that_was_given_the_role_init_is_named_though_no_worker_of_it_calls(
 
 #[test]
 fn a_node_in_reach_that_gives_no_vote_counts_for_nothing() {
-    let unfit = Unfit { vote: Some("it cannot write its vote to disk".to_string()), ..Unfit::default() };
+    let unfit = Unfit { vote: Some("it cannot write its vote to disk".into()), ..Unfit::default() };
     let mut bench = cluster(Some(Role::Secondary), &[]);
     bench.on("c", |c| c.says.unfit = unfit.clone());
     let (may_fail, lacking) = of(&bench);
@@ -85,8 +85,9 @@ fn a_node_in_reach_that_gives_no_vote_counts_for_nothing() {
 
 #[test]
 fn a_node_that_calls_and_refuses_connections_may_need_the_file_from_here() {
-    let why = "hastmon does not run there (connection refused): start it";
-    let bench = cluster(Some(Role::Secondary), &[("b", why)]);
+    let mut bench = cluster(Some(Role::Secondary), &[]);
+    bench.on("b", |b| b.away = Some(crate::daemon::Loss::NotListening("any wording".into())));
+    bench.wait(crate::testing::s(1));
     let told = of(&bench).1.remove(0);
     assert!(told.starts_with("b is heard, but does not answer: connection refused. Either its file"), "{told}");
     assert!(told.contains("hastmonctl reload there; or hastmon does not run there: start it"), "{told}");
@@ -141,7 +142,7 @@ fn a_node_whose_calls_are_refused_is_named_though_it_answers() {
 fn votes_that_a_pause_keeps_are_not_missed() {
     let mut bench = DaemonBench::bound_to_b("", Duration::from_secs(3), true);
     bench.set_role(Role::Secondary);
-    let kept = Unfit { vote: Some(Refusal::kept_for("b")), ..Unfit::default() };
+    let kept = Unfit { vote: Some(Reason::kept_for("b")), ..Unfit::default() };
     bench.on("b", |b| b.says.unfit = kept.clone());
     let misses_votes = |bench: &DaemonBench| of(bench).1.iter().any(|lacking| lacking.contains("gives no vote"));
     assert!(misses_votes(&bench));

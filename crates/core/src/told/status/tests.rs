@@ -250,7 +250,7 @@ fn where_nobody_can_start_it_what_is_to_be_mended_on_which_node_comes_first() {
         &["process /bin/webd: /bin/webd has ended; its last words: no such option"],
     );
     bench.set_role(Role::Primary);
-    let takeover = Some("its starts have failed (start: process /bin/webd: no such file)".to_string());
+    let takeover = Some(crate::reason::Reason::new(NoTakeover::StartsFailed, "start: process /bin/webd: no such file"));
     bench.on("b", |b| b.says.unfit.takeover.clone_from(&takeover));
     let resource = &bench.daemon.resources()[0];
     let troubles = detail(bench.now, resource, None).troubles;

@@ -138,7 +138,11 @@ fn any_heard() -> impl Strategy<Value = Heard> {
                 is_forced,
                 pause,
                 misses,
-                unfit: Unfit::told(unfit.each_ref().map(Option::as_deref)),
+                unfit: {
+                    let [vote, takeover, script, parts, trouble] = unfit.map(|text| text.as_deref().map(clean));
+                    let (vote, takeover) = (vote.map(Into::into), takeover.map(Into::into));
+                    Unfit { vote, takeover, script, parts, trouble, ..Unfit::default() }
+                },
             }
         },
     )

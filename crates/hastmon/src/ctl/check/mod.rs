@@ -19,8 +19,8 @@ use hastmon_core::acquaintance::Acquainted;
 use hastmon_core::config::{Config, NodeName, Places, Resource};
 use hastmon_core::hooks::Exit;
 use hastmon_core::told::consequences::{Consequences, Node, consequences};
-use hastmon_core::told::status::STOP_HAS_FAILED;
 use hastmon_core::types::Role;
+use hastmon_core::wire::detail::TroubleKind;
 use serde_json::{Value, json};
 
 use self::network::Names;
@@ -231,7 +231,7 @@ impl Checked {
                     .into_iter()
                     .for_each(|warning| self.found.warning(warning));
             }
-            for trouble in detail.troubles.iter().filter(|trouble| trouble.text.starts_with(STOP_HAS_FAILED)) {
+            for trouble in detail.troubles.iter().filter(|trouble| trouble.kind == TroubleKind::StopFailed) {
                 self.found.warning(format!("{0}: {1} (hastmonctl explain {0})", entry.resource, trouble.text));
             }
             detail.around.iter().for_each(|around| self.found.warning(format!("{}: {around}", entry.resource)));

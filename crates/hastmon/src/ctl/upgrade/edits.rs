@@ -1,12 +1,12 @@
 //! Changes of the file that nobody has reloaded yet: a restart puts them into force, too. Decides which of them would interrupt what runs.
 
 use hastmon_core::config::{Config, Resource};
+use hastmon_core::reason::NoContact;
 use hastmon_core::wire::reply::{Entry, ResourceStatus};
 
 use crate::ctl::check::reload::{Ends, ends};
 use crate::ctl::client::ControlError;
 use crate::ctl::others::ask_others;
-use crate::session::SAME_SECRET;
 
 /// Why a restart with this file would. `entries`: what the daemon says of all its resources; `is_edited`: it runs with another file.
 pub(super) fn why_interrupts(
@@ -26,7 +26,7 @@ pub(super) fn why_interrupts(
         let answers = ask_others(config, resource)?;
         // The next daemon has the secret of its file alone.
         if let Some((node, _)) =
-            answers.iter().find(|(_, said)| said.as_ref().is_err_and(|why| why.contains(SAME_SECRET)))
+            answers.iter().find(|(_, said)| said.as_ref().is_err_and(|why| why.kind == NoContact::SecretsDiffer))
         {
             return Ok(Some(format!(
                 "{node} runs with another secret than the file here has, and the next daemon would be cut off from it.\n\

@@ -461,7 +461,7 @@ pub(super) mod tests {
         (detail.runs_on, detail.lease_left, detail.votes, detail.in_reach) = (None, None, None, Some(1));
         detail.nodes = vec![node("a", Role::Secondary, State::Stopped, 0, None)];
         detail.nodes.extend(["b", "w"].map(|name| NodeDetail { node: name.to_string(), ..NodeDetail::default() }));
-        let trouble = |text: &str| Trouble { is_grave: true, text: text.to_string() };
+        let trouble = |text: &str| Trouble::new(true, text.to_string());
         detail.troubles = vec![trouble("no primary"), trouble("1 of 3 votes")];
         entry
     }

@@ -323,7 +323,7 @@ fn resource(page: &mut Page<'_>, entry: &Entry<ResourceStatus>, look: &Look) -> 
     // A pause is the first of them; that line above has said more of it.
     let is_told = usize::from(paused(status).is_some() && detail.is_some_and(|detail| detail.pause.is_some()));
     let troubles = detail.map_or(&[][..], |detail| detail.troubles.as_slice());
-    for Trouble { is_grave, text } in troubles.iter().skip(is_told) {
+    for Trouble { is_grave, text, .. } in troubles.iter().skip(is_told) {
         page.line(&format!("! {}", clean(text)), look.of(*is_grave));
     }
     if let Some(why) = detail.and_then(|detail| detail.waits.as_ref()) {
@@ -479,7 +479,7 @@ j/k select  s switch over  p pause  u resume  ? help  q quit";
         let by_root = Paused { by: "root".to_string(), since_unix_s: 0, left: None };
         let detail = status.detail.as_mut().unwrap();
         detail.pause = Some(("a".to_string(), by_root));
-        detail.troubles.insert(0, Trouble { is_grave: false, text: "paused by root on a".to_string() });
+        detail.troubles.insert(0, Trouble::new(false, "paused by root on a".to_string()));
         detail.waits = Some("for votes".to_string());
         let found = screen(&answered(vec![paused]), at(0), (120, 40));
         for part in [

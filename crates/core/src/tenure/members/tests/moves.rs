@@ -129,7 +129,9 @@ fn a_node_that_is_not_ready_gets_nothing() {
         "b is watchdog and not secondary"
     );
     assert_eq!(refusal(|_| {}, Some("d")), "d is not connected");
-    let lags = |cluster: &mut Cluster| cluster.peer("b").unfit.takeover = Some(crate::fitness::NOT_READY.to_string());
+    let lags = |cluster: &mut Cluster| {
+        cluster.peer("b").unfit.takeover = Some(crate::reason::Reason::new(crate::fitness::NoTakeover::NotReady, ""))
+    };
     assert_eq!(refusal(lags, Some("b")), "b is not to have it: its script says that it is not ready");
     let other_file = refusal(|cluster| cluster.peer("b").voters += 1, Some("b"));
     assert!(other_file.starts_with("b would not get the votes: its file has other nodes"), "{other_file}");
@@ -213,5 +215,5 @@ fn a_standby_counts_on_no_vote_of_a_node_whose_file_has_other_nodes() {
     cluster.wait(s(4));
     let unfit: Vec<_> = cluster.lease().unfit().filter(|(_, unfit)| unfit.vote.is_some()).collect();
     let [(node, unfit)] = unfit.as_slice() else { panic!("{unfit:?}") };
-    assert!(*node == "c" && unfit.vote.as_ref().unwrap().starts_with("its file has other nodes"), "{unfit:?}");
+    assert!(*node == "c" && unfit.vote.as_ref().unwrap().detail.starts_with("its file has other nodes"), "{unfit:?}");
 }

@@ -1,0 +1,170 @@
+//! The one table of sentences that are part of a released format.
+//!
+//! Released nodes and a released hastmonctl send some reasons as text and act on that text. The sentences are
+//! translated to and from typed reasons here, where a message is encoded or decoded. **Never reword this file.**
+//! Every other message is for display only.
+
+use alloc::format;
+use alloc::string::{String, ToString};
+
+use crate::fitness::{NoTakeover, NoVote};
+use crate::reason::{Kind, Reason};
+
+/// The released sentence of one kind: `head` alone, or `head`, `open`, the detail and `close`.
+#[derive(Debug)]
+pub(super) struct Sentence<K> {
+    kind: K,
+    head: &'static str,
+    open: &'static str,
+    close: &'static str,
+}
+
+/// The field `no_vote` of a heartbeat reply.
+pub(super) const NO_VOTE: &[Sentence<NoVote>] = &[
+    Sentence { kind: NoVote::Leaving, head: "it is being stopped", open: ": ", close: "" },
+    Sentence {
+        kind: NoVote::Kept,
+        head: "its vote is kept for",
+        open: " ",
+        close: ", until that gives it back or is fenced",
+    },
+];
+
+/// The field `no_takeover` of a heartbeat reply.
+pub(super) const NO_TAKEOVER: &[Sentence<NoTakeover>] = &[
+    Sentence { kind: NoTakeover::NotReady, head: "its script says that it is not ready", open: ": ", close: "" },
+    Sentence { kind: NoTakeover::BrokenScript, head: "its script does not work", open: ": ", close: "" },
+    Sentence { kind: NoTakeover::StartsFailed, head: "its starts have failed", open: " (", close: ")" },
+    Sentence { kind: NoTakeover::WorkerSilent, head: "its worker says nothing", open: ": ", close: "" },
+];
+
+/// In a status reply: a trouble about a `stop` that failed on this node.
+pub(super) const STOP_FAILED: Marker = Marker { words: "stop has failed", is_prefix: true };
+/// In a status reply: a missing node whose host is up while its daemon is not.
+pub(super) const NOT_LISTENING: Marker = Marker { words: "hastmon does not run there", is_prefix: false };
+/// In the reply to `reload`: the configuration file has errors.
+pub(super) const FAULTY_FILE: Marker = Marker { words: "error: ", is_prefix: false };
+/// In a refused handshake: the two nodes do not have the same secret.
+pub const SECRETS_DIFFER: Marker = Marker { words: "give both nodes the same `secret`", is_prefix: false };
+
+/// The refusal of protocol 0 after which a primary waits for the remote instead of starting.
+pub(crate) const BUSY: &str = "Busy: try again.";
+/// Follows the operator's name in a pause that `hastmonctl upgrade` has set.
+pub const BY_UPGRADE: &str = " (upgrade)";
+/// Follows the name of a working part in the output of `status`. An adopted worker of a release prints it too.
+pub const PART_RUNS: &str = "runs";
+
+/// The sentence to send for `reason`. A kind without a row is sent as it is displayed.
+pub(super) fn encode<K: Kind>(table: &[Sentence<K>], reason: &Reason<K>) -> String {
+    match table.iter().find(|row| row.kind == reason.kind) {
+        Some(row) if reason.detail.is_empty() => row.head.to_string(),
+        Some(Sentence { head, open, close, .. }) => format!("{head}{open}{}{close}", reason.detail),
+        None => reason.to_string(),
+    }
+}
+
+/// The reason that a received sentence stands for.
+pub(super) fn decode<K: Kind>(table: &[Sentence<K>], text: &str) -> Reason<K> {
+    let read = |row: &Sentence<K>| {
+        let rest = text.strip_prefix(row.head)?;
+        let detail = if rest.is_empty() { rest } else { rest.strip_prefix(row.open)?.strip_suffix(row.close)? };
+        Some(Reason::new(row.kind, detail))
+    };
+    table.iter().find_map(read).unwrap_or_else(|| text.into())
+}
+
+/// Words that a released program looks for in a text that it otherwise only displays.
+#[derive(Clone, Copy, Debug)]
+pub struct Marker {
+    words: &'static str,
+    /// The words count only at the start of the text.
+    is_prefix: bool,
+}
+
+impl Marker {
+    /// Separates words that were added for the wire from the text to display.
+    const SEPARATOR: &'static str = " -- ";
+
+    fn is_in(self, text: &str) -> bool {
+        if self.is_prefix { text.starts_with(self.words) } else { text.contains(self.words) }
+    }
+
+    /// The text to send. It is unchanged if it already has the words; otherwise they are put in front.
+    #[must_use]
+    pub fn add_to(self, text: &str) -> String {
+        if self.is_in(text) { text.to_string() } else { [self.words, Self::SEPARATOR, text].concat() }
+    }
+
+    /// Whether a received text is marked, and the text to display.
+    #[must_use]
+    pub fn read(self, text: &str) -> (bool, &str) {
+        let added = text.strip_prefix(self.words).and_then(|rest| rest.strip_prefix(Self::SEPARATOR));
+        (self.is_in(text), added.unwrap_or(text))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::wire::detail::{Detail, Trouble, TroubleKind};
+    use crate::wire::nv::List;
+    use crate::wire::reply::ReloadReply;
+
+    #[track_caller]
+    fn assert_pinned<K: Kind + core::fmt::Debug>(table: &[Sentence<K>], kind: K, detail: &str, sentence: &str) {
+        assert_eq!(encode(table, &Reason::new(kind, detail)), sentence);
+        assert_eq!(decode(table, sentence), Reason::new(kind, detail));
+    }
+
+    #[test]
+    fn sentences_between_nodes_are_those_of_the_release() {
+        assert_pinned(NO_VOTE, NoVote::Leaving, "", "it is being stopped");
+        assert_pinned(NO_VOTE, NoVote::Kept, "b", "its vote is kept for b, until that gives it back or is fenced");
+        let timed = "its vote is kept for b for as long as a pause was to last";
+        assert_pinned(NO_VOTE, NoVote::Other, timed, timed);
+        for (kind, detail, sentence) in [
+            (NoTakeover::NotReady, "", "its script says that it is not ready"),
+            (NoTakeover::BrokenScript, "status: hangs", "its script does not work: status: hangs"),
+            (NoTakeover::StartsFailed, "", "its starts have failed"),
+            (NoTakeover::StartsFailed, "start: exit code 1", "its starts have failed (start: exit code 1)"),
+            (NoTakeover::WorkerSilent, "", "its worker says nothing"),
+            (NoTakeover::Other, "anything else", "anything else"),
+        ] {
+            assert_pinned(NO_TAKEOVER, kind, detail, sentence);
+        }
+    }
+
+    #[test]
+    fn fixed_words_are_those_of_the_release() {
+        assert_eq!([BUSY, BY_UPGRADE, PART_RUNS], ["Busy: try again.", " (upgrade)", "runs"]);
+        for (marker, released) in [
+            (STOP_FAILED, "stop has failed, it may still run here"),
+            (NOT_LISTENING, "is not in reach: hastmon does not run there (connection refused): start it"),
+            (FAULTY_FILE, "hastmon.conf:3: error: unknown parameter"),
+            (SECRETS_DIFFER, "the keys differ, or somebody has changed the message: give both nodes the same `secret`"),
+        ] {
+            assert_eq!(marker.add_to(released), released);
+            assert_eq!(marker.read(released), (true, released));
+            assert_eq!(marker.read("anything else"), (false, "anything else"));
+        }
+    }
+
+    #[test]
+    fn a_reworded_message_keeps_its_meaning_for_released_and_current_readers() {
+        let detail = Detail {
+            troubles: [Trouble { is_grave: true, kind: TroubleKind::StopFailed, text: "reworded".into() }].into(),
+            lacking: [("b".into(), "reworded".into()), ("c".into(), "reworded".into())].into(),
+            not_listening: ["b".into()].into(),
+            ..Detail::default()
+        };
+        let list = detail.append_to(List::new(), 0);
+        assert!(list.str("trouble0.0").unwrap().starts_with("stop has failed"));
+        assert!(list.str("lacks0.0").unwrap().contains("hastmon does not run there"));
+        assert_eq!(list.str("lacks0.1"), Some("reworded"));
+        assert_eq!(Detail::decode(list.fields(), 0), Some(detail));
+
+        let faulty = ReloadReply::Faulty("reworded".into());
+        assert!(faulty.encode().str("errmsg").unwrap().contains("error: "));
+        assert_eq!(ReloadReply::decode(&faulty.encode()), Ok(faulty));
+    }
+}
