@@ -16,7 +16,7 @@ pub use io::{Action, Input};
 use runner::{Runner, Step};
 pub use words::{Account, Brief, Command, Deed, Heritage, Is, Permit, Waiting, Will};
 
-use crate::config::{Resource, StopFailure};
+use crate::config::{Resource, StopDefaults, StopFailure};
 use crate::event::Event;
 use crate::failures::said_by_parts;
 use crate::guardian::words::RESTART_TIME;
@@ -181,6 +181,16 @@ impl Guardian {
     /// After how long a call that begins now is ended, for the script. The voters may have promised less than the file says by now.
     pub fn limit_of(&self, hook: Hook) -> Duration {
         self.runner.hooks().limits().of_hook(hook)
+    }
+
+    /// The defaults that apply to a `stop` or `kill` that begins now.
+    pub const fn stop_defaults(&self) -> StopDefaults {
+        self.runner.hooks().limits().defaults
+    }
+
+    /// Whether a `stop` that begins now is urgent: another node may start the resource soon, or an earlier `stop` failed.
+    pub const fn is_in_haste(&self) -> bool {
+        self.runner.is_in_haste()
     }
 
     /// Whether it is known that the resource does not run here.

@@ -13,7 +13,7 @@ use core::fmt;
 use serde::{Deserialize, Serialize};
 use strum::{IntoStaticStr, VariantNames};
 
-use crate::config::Resource;
+use crate::config::{LONGEST_ADVISED_STOP, Resource, StopDefaults};
 use crate::lease::rules::{Rule, is_off};
 use crate::time::{Duration, Instant, as_ms};
 use crate::types::Role;
@@ -106,6 +106,8 @@ pub struct Limits {
     pub(crate) kill: Option<Duration>,
     pub(crate) status: Duration,
     pub(crate) other: Duration,
+    #[serde(default, skip_serializing_if = "StopDefaults::is_unused")]
+    pub(crate) defaults: StopDefaults,
 }
 
 impl Limits {
@@ -117,18 +119,28 @@ impl Limits {
             kill: resource.kill_timeout,
             status: resource.status_timeout,
             other: resource.hook_timeout,
+            defaults: resource.stop_defaults,
         }
     }
 
     pub(crate) const fn knows_kill(&self) -> bool {
-        self.kill.is_some()
+        self.kill.is_some() || self.defaults.kill.is_some()
     }
 
     /// The same, where the end of a lease leaves no more time than this.
     pub(crate) fn ending_within(mut self, budget: Duration) -> Self {
-        let last = self.kill.as_mut().unwrap_or(&mut self.stop);
+        if !self.knows_kill() {
+            self.defaults = StopDefaults::default();
+        }
+        let last = self.kill.as_mut().or(self.defaults.kill.as_mut()).unwrap_or(&mut self.stop);
         *last = budget.max(LEAST_BUDGET).min(*last);
         self
+    }
+
+    /// When a call is ended from outside. Where agents advise their own limits, the parts process enforces those.
+    fn cutoff(&self, hook: Hook) -> Duration {
+        let is_advised = hook == Hook::Stop && self.defaults.least_for_agent.is_some();
+        if is_advised { LONGEST_ADVISED_STOP } else { self.of_hook(hook) }
     }
 
     /// The limit of a call.
@@ -136,7 +148,7 @@ impl Limits {
         match hook {
             Hook::Start => self.start,
             Hook::Stop => self.stop,
-            Hook::Kill => self.kill.unwrap_or(self.stop),
+            Hook::Kill => self.kill.or(self.defaults.kill).unwrap_or(self.stop),
             Hook::Status => self.status,
             Hook::Connect | Hook::Disconnect | Hook::Complain | Hook::Role { .. } => self.other,
         }
@@ -503,7 +515,7 @@ impl HookQueue {
                 continue;
             }
             out.push(HookAction::Run(call.clone()));
-            let limit = self.limits.of_hook(call.hook);
+            let limit = self.limits.cutoff(call.hook);
             self.running = Some(Running { call, since: now, limit, stage: Stage::Free, reported_slow: false });
         }
     }

@@ -23,7 +23,7 @@ pub fn treatment(hook: &str, in_haste: bool, resource: &Resource, found_for: Dur
     let is_stop = hook == Hook::Stop.name() || hook == Hook::Kill.name();
     let patience = match hook {
         // A `kill` follows, which is quicker.
-        _ if hook == Hook::Stop.name() && resource.kill_timeout.is_some() => Duration::ZERO,
+        _ if hook == Hook::Stop.name() && resource.kill_limit().is_some() => Duration::ZERO,
         // Cut short, it would have to begin again, and twice its time may be more than is left of the lease.
         _ if is_stop => resource.last_budget(),
         // What runs must be stopped before the lease is over: there is no time to be gentle.

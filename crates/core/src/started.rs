@@ -8,7 +8,7 @@ use alloc::vec::Vec;
 
 use serde::{Deserialize, Serialize};
 
-use crate::config::{Program, Resource};
+use crate::config::{Program, Resource, StopDefaults};
 use crate::hooks::Limits;
 use crate::time::Duration;
 
@@ -37,7 +37,7 @@ impl Started {
             return Cow::Borrowed(today);
         }
         let mut own = self.in_place_of(today);
-        let last = own.kill_timeout.as_mut().unwrap_or(&mut own.stop_timeout);
+        let last = own.kill_timeout.as_mut().or(own.stop_defaults.kill.as_mut()).unwrap_or(&mut own.stop_timeout);
         *last = today.last_budget().max(*last);
         Cow::Owned(own)
     }
@@ -45,8 +45,9 @@ impl Started {
     /// These settings, with this program and its limits. A script is called with `kill` only if its own file has said that it knows that: any other one
     /// answers that all is well, and stops nothing.
     pub(crate) fn in_place_of(&self, other: &Resource) -> Resource {
+        let other = other.without_stop_defaults();
         let kill = other.kill_timeout.filter(|_| self.exec.scripts().next().is_none());
-        let limits = self.limits.unwrap_or(Limits { kill, ..Limits::of(other) });
+        let limits = self.limits.unwrap_or(Limits { kill, ..Limits::of(&other) });
         Resource {
             exec: self.exec.clone(),
             start_timeout: limits.start,
@@ -54,20 +55,25 @@ impl Started {
             kill_timeout: limits.kill,
             status_timeout: limits.status,
             hook_timeout: limits.other,
-            ..other.clone()
+            stop_defaults: limits.defaults,
+            ..other
         }
     }
 
     /// The same, where there is time for a clean `stop` whatever happens.
     #[must_use]
     pub(crate) fn without_kill(self) -> Self {
-        Self { limits: self.limits.map(|limits| Limits { kill: None, ..limits }), ..self }
+        let without =
+            |limits: Limits| Limits { kill: None, defaults: StopDefaults { kill: None, ..limits.defaults }, ..limits };
+        Self { limits: self.limits.map(without), ..self }
     }
 
     /// For files of our own. `None`: a word of it has a line end.
     pub(crate) fn lines(&self) -> Option<String> {
         let exec = self.exec.lines()?;
-        let Some(Limits { start, stop, kill, status, other }) = self.limits else { return Some(exec) };
+        let Some(Limits { start, stop, kill, status, other, defaults }) = self.limits else { return Some(exec) };
+        // The format cannot express a `kill` that scripts do not know. Their `stop` must then fit into the time for that.
+        let stop = defaults.kill.filter(|_| kill.is_none()).unwrap_or(stop);
         let all = [start, stop, status, other].into_iter().chain(kill);
         Some(all.fold(exec + LIMITS, |text, limit| format!("{text} {}", limit.as_nanos().div_ceil(1_000_000))))
     }
@@ -79,7 +85,8 @@ impl Started {
         };
         let limits = limits.split_whitespace().map(|ms| ms.parse().ok().map(Duration::from_millis));
         let [start, stop, status, other, ref kill @ ..] = limits.collect::<Option<Vec<_>>>()?[..] else { return None };
-        let limits = Limits { start, stop, kill: kill.first().copied(), status, other };
+        let limits =
+            Limits { start, stop, kill: kill.first().copied(), status, other, defaults: StopDefaults::default() };
         Some(Self { exec: Program::from_lines(exec)?, limits: Some(limits) })
     }
 }

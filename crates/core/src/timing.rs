@@ -24,7 +24,7 @@ const LEAST_SILENT_BEATS: u32 = 2;
 pub fn terms(resource: &Resource) -> Terms {
     Terms {
         lease: lease_with_fencing(resource),
-        budget: Budget { span: resource.last_budget(), kills: resource.kill_timeout.is_some() },
+        budget: Budget { span: resource.last_budget(), kills: resource.promises_kill() },
     }
 }
 

@@ -1,6 +1,8 @@
 //! The process that does to the parts of a resource what an event asks for: it stands where a script of the user would, with the same events, exit
 //! codes and environment. So it is ended when it takes too long, and nothing that hangs in it hangs hastmon.
 
+mod stopping;
+
 use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::process::CommandExt as _;
@@ -12,10 +14,13 @@ use hastmon_core::config::Part;
 use hastmon_core::hooks::Hook;
 use hastmon_core::types::Role;
 use hastmon_parts::filesystem::Filesystem;
+use hastmon_parts::journal::Journal;
 use hastmon_parts::process::{self, Owner};
 use hastmon_parts::sequence::{self, Named};
 use hastmon_parts::{Part as _, State, VARIABLE};
+use sha2::{Digest as _, Sha256};
 
+pub(crate) use self::stopping::StopOptions;
 use crate::os::{process::self_program, title};
 use crate::script::file::why_not_started;
 
@@ -39,6 +44,8 @@ const OF_THE_CALL: [&str; 5] = [VARIABLE, TIMEOUT, "HASTMON_EVENT", "HASTMON_REA
 
 /// The event that asks whether they could work on this node. No script hears of it.
 pub(crate) const CHECK: &str = "check";
+/// Follows the resource's name in a [`CHECK`] of parts that are not in use yet. Likely mistakes count as faults then.
+pub(crate) const NEW: &str = "new";
 /// The event that follows a trial. No script hears of it, either.
 pub(crate) const AFTER_TRIAL: &str = "after-trial";
 /// In place of an event: room is to be kept for what programs print. Resources follow, each with how many programs it has. Those are printed that lack it.
@@ -90,17 +97,19 @@ pub fn main() -> ExitCode {
     let limit = limit.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok()).unwrap_or(USUAL_TIMEOUT);
     if event == CHECK {
         let faults = match named(&parts, "", words.get(..1).unwrap_or_default()) {
-            Ok(named) => faults(&parts, &named),
+            Ok(named) if words.get(1).is_some_and(|word| word == NEW) => faults(&parts, &named),
+            Ok(named) => faults_by(&parts, &named, |part| part.check_can_start()),
             Err(why) => Vec::from([Fault { part: words.first().cloned().unwrap_or_default(), why, may_go: false }]),
         };
         let certain: Vec<&Fault> = faults.iter().filter(|fault| !fault.may_go).collect();
         certain.iter().for_each(|fault| println!("{}: {}", fault.part, fault.why));
         return ExitCode::from(u8::from(!certain.is_empty()));
     }
-    match named(&parts, &std::env::var(NODE).unwrap_or_default(), &words) {
+    let options = StopOptions::from_environment();
+    match named_with(&parts, &std::env::var(NODE).unwrap_or_default(), &words, options) {
         Ok(parts) => {
             let role = words.last().map(String::as_str).filter(|_| event == ROLE);
-            ExitCode::from(act(&event, &parts, role, limit * SHARE / 100))
+            ExitCode::from(act(&event, &parts, role, limit * SHARE / 100, options))
         }
         Err(why) => {
             println!("{why}");
@@ -123,6 +132,10 @@ fn lack_room(words: &[String]) -> impl Iterator<Item = &String> {
 /// # Errors
 /// One of them can never be used.
 pub(crate) fn named(parts: &[Part], node: &str, words: &[String]) -> Result<Vec<Named>, String> {
+    named_with(parts, node, words, StopOptions::default())
+}
+
+fn named_with(parts: &[Part], node: &str, words: &[String], options: StopOptions) -> Result<Vec<Named>, String> {
     let resource = words.first().cloned().unwrap_or_default();
     let (mut programs, mut agents) = (0, 0);
     let mut part = |part: &Part| -> Result<Box<dyn hastmon_parts::Part>, String> {
@@ -137,17 +150,34 @@ pub(crate) fn named(parts: &[Part], node: &str, words: &[String]) -> Result<Vec<
             Part::Unit(name) => Box::new(hastmon_parts::unit::new(name, resource.clone())),
             Part::Ocf { agent, parameters } => {
                 agents += 1;
-                Box::new(hastmon_parts::ocf::Ocf::new(agent, parameters, &resource, agents)?)
+                Box::new(
+                    hastmon_parts::ocf::Ocf::new(agent, parameters, &resource, agents)?
+                        .with_planned_stop(options.is_planned),
+                )
             }
             Part::Process(program) => {
                 programs += 1;
                 let owner = Owner { resource: &resource, node, number: programs };
                 Box::new(process::Process::new(program, owner, launcher))
             }
-            Part::Exec(path) => Box::new(hastmon_parts::exec::Script::new(path, words.to_vec(), why_not_started)),
+            Part::Exec(path) => {
+                let script = hastmon_parts::exec::Script::new(path, words.to_vec(), why_not_started);
+                Box::new(script.knowing_kill(options.defaults.kill.is_none()))
+            }
         })
     };
-    parts.iter().map(|one| Ok(Named { name: one.to_string(), part: part(one)? })).collect()
+    let named = |(at, one): (usize, &Part)| {
+        let name = one.to_string();
+        let journal = stopping::needs_journal(one).then(|| Journal::new(&resource, node, &journal_key(at, &name)));
+        Ok(Named { name, part: part(one)?, journal: journal.unwrap_or_default() })
+    };
+    parts.iter().enumerate().map(named).collect()
+}
+
+/// Identifies a part by its position and its line, so that a part from a changed file does not inherit the journal of another.
+fn journal_key(at: usize, line: &str) -> String {
+    let [a, b, c, d, ..] = <[u8; 32]>::from(Sha256::digest(line));
+    format!("{}-{:08x}", at + 1, u32::from_be_bytes([a, b, c, d]))
 }
 
 /// What keeps a part from working on this node.
@@ -162,6 +192,10 @@ pub(crate) struct Fault {
 
 /// Looks at each part, and changes nothing. `named`: the same parts as they can be used here.
 pub(crate) fn faults(parts: &[Part], named: &[Named]) -> Vec<Fault> {
+    faults_by(parts, named, |part| part.check())
+}
+
+fn faults_by(parts: &[Part], named: &[Named], check: fn(&dyn hastmon_parts::Part) -> Result<(), String>) -> Vec<Fault> {
     let (mut found, mut may_come) = (Vec::new(), false);
     for (at, (part, named)) in parts.iter().zip(named).enumerate() {
         let before = parts.get(..at).unwrap_or_default();
@@ -172,8 +206,8 @@ pub(crate) fn faults(parts: &[Part], named: &[Named]) -> Vec<Fault> {
                 let may_go = may_go || words.first().is_some_and(|path| is_on_any(parts, path));
                 program_fault(words).map(|why| (why, may_go))
             }
-            _ if may_go => named.part.check().err().map(|why| (why, true)),
-            _ => named.part.check().err().map(|why| without_those_before(part, &*named.part, before, why)),
+            _ if may_go => check(&*named.part).err().map(|why| (why, true)),
+            _ => check(&*named.part).err().map(|why| without_those_before(part, &*named.part, before, why)),
         };
         found.extend(fault.map(|(why, may_go)| Fault { part: named.name.clone(), why, may_go }));
         // A script or an agent may bring what those behind it need: a volume group, a replicated disk.
@@ -241,11 +275,11 @@ fn mount_point_around<'p>(part: &'p Part, path: &str) -> Option<&'p str> {
 }
 
 /// Exit codes are those of scripts. `role`: the new one, when that is the event.
-fn act(event: &str, parts: &[Named], role: Option<&str>, within: Duration) -> u8 {
+fn act(event: &str, parts: &[Named], role: Option<&str>, within: Duration, options: StopOptions) -> u8 {
     let failed: Vec<String> = if event == Hook::Start.name() {
         sequence::start(parts, within).err().into_iter().collect()
     } else if event == Hook::Stop.name() {
-        sequence::stop(parts, within).err().unwrap_or_default()
+        stopping::stop(parts, within, options).err().unwrap_or_default()
     } else if event == Hook::Kill.name() {
         sequence::kill(parts, within).err().unwrap_or_default()
     } else if event == Hook::Status.name() {

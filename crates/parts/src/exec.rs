@@ -21,13 +21,21 @@ pub struct Script {
     path: String,
     words: Vec<String>,
     explain: Explain,
+    knows_kill: bool,
 }
 
 impl Script {
     /// `words`: what each call gets behind its event, the name of the resource first.
     #[must_use]
     pub const fn new(path: String, words: Vec<String>, explain: Explain) -> Self {
-        Self { path, words, explain }
+        Self { path, words, explain, knows_kill: true }
+    }
+
+    /// A script that does not know `kill` is called with `stop` instead. It would report success for an unknown event and stop nothing.
+    #[must_use]
+    pub const fn knowing_kill(mut self, knows_kill: bool) -> Self {
+        self.knows_kill = knows_kill;
+        self
     }
 
     /// Its output goes where that of this process goes.
@@ -68,7 +76,7 @@ impl Part for Script {
     }
 
     fn kill(&self, _: Duration) -> Result<(), String> {
-        self.must("kill")
+        self.must(if self.knows_kill { "kill" } else { "stop" })
     }
 
     fn status(&self) -> State {

@@ -12,6 +12,8 @@ mod container;
 mod control_group;
 pub mod exec;
 pub mod filesystem;
+pub mod journal;
+mod named;
 mod names;
 pub mod ocf;
 #[cfg(target_os = "linux")]
@@ -55,6 +57,14 @@ pub trait Part {
     /// # Errors
     /// Something does.
     fn check(&self) -> Result<(), String>;
+
+    /// The faults of [`check`](Self::check) that prove that a start would fail. Only these keep a node from taking over.
+    ///
+    /// # Errors
+    /// It cannot start on this node.
+    fn check_can_start(&self) -> Result<(), String> {
+        self.check()
+    }
 
     /// What may go wrong with it though it works, and what to do. Changes nothing.
     fn doubt(&self) -> Option<String> {
@@ -116,6 +126,26 @@ pub trait Part {
     /// Events for which it wants a certain time, by the word of those who have made it.
     fn advised_limits(&self) -> Vec<(&'static str, Duration)> {
         Vec::new()
+    }
+
+    /// The time to give [`stop`](Self::stop), if the part advises one.
+    fn advised_stop(&self) -> Option<Duration> {
+        None
+    }
+
+    /// Whether it follows the OCF rules: it is started only when it is cleanly stopped, and any failure calls for a stop.
+    fn is_agent(&self) -> bool {
+        false
+    }
+
+    /// The status just before a start. Any error, and no answer `within` the limit, is [`State::Unclear`].
+    fn probe(&self, _within: Duration) -> State {
+        self.status()
+    }
+
+    /// Why the last `stop` did not even try, if so: programs are missing, or the parameters are invalid.
+    fn refusal(&self) -> Option<String> {
+        None
     }
 
     /// What tells at once when that changes. To be asked for after it was seen to work (`runs`), or that nothing of it is here.

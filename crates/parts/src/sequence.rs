@@ -2,53 +2,61 @@
 
 use std::time::Duration;
 
+pub use crate::named::Named;
+use crate::named::Preparation;
 use crate::program::now;
 use crate::{Part, State};
-
-/// A part, and how the file of the user calls it.
-pub struct Named {
-    /// As it stands in the file.
-    pub name: String,
-    /// What it is.
-    pub part: Box<dyn Part>,
-}
-
-impl Named {
-    /// What has come of something that was done with it.
-    ///
-    /// # Errors
-    /// The same, with its name.
-    pub fn tell(&self, outcome: Result<(), String>) -> Result<(), String> {
-        outcome.map_err(|why| format!("{}: {why}", self.name))
-    }
-}
 
 /// Of the time that is left a part has so much, in per cent, to stop: what stands before it must be stopped, too, also when this one fails.
 const SHARE: u32 = 80;
 /// For parts before it that end at once no more than this is kept.
 const A_MOMENT: Duration = Duration::from_millis(500);
 
-/// Starts all, up to the first that fails. What stands on a part that was not there is started anew: it would go on with what was there before.
+/// An agent's probe may take this fraction of the time for a start, so that a probe that hangs leaves time for the recovery.
+const PROBE_PARTS: u32 = 4;
+/// The share of the remaining time for the stop of a recovery, in per cent. The rest is for the start.
+const RECOVERY_SHARE: u32 = 75;
+
+/// Starts all parts, up to the first that fails. A failed agent is stopped first. So are the parts that depend on a failed or missing part: they would
+/// go on using its previous instance.
 ///
 /// # Errors
-/// Of that one. What was started before it goes on.
+/// A part did not start, or a stop that had to come first failed. The parts before it keep running.
 pub fn start(parts: &[Named], within: Duration) -> Result<(), String> {
+    let began = now();
+    let stop_from = |first: usize| {
+        let left = within.saturating_sub(now() - began);
+        stop(parts.get(first..).unwrap_or_default(), left * RECOVERY_SHARE / 100).map_err(|why| why.join("\n"))
+    };
     for (at, named) in parts.iter().enumerate() {
-        let above = parts.get(at + 1..).unwrap_or_default();
-        if named.part.carries_others() && !above.is_empty() && !named.part.status().is_up() {
-            stop(above, within).map_err(|why| why.join("\n"))?;
+        match named.preparation(at + 1 < parts.len(), within / PROBE_PARTS) {
+            Preparation::Skip => continue,
+            Preparation::Nothing => {}
+            Preparation::StopDependents => stop_from(at + 1)?,
+            Preparation::Recover => stop_from(at)?,
         }
-        named.tell(named.part.start())?;
+        named.start()?;
     }
     Ok(())
 }
 
-/// Stops all, the last one first, also when one fails.
+/// Stops all parts in reverse order. A failure does not spare the parts underneath: another node starts them when the lease is over, and this is their
+/// chance of a clean stop.
 ///
 /// # Errors
 /// Of each that may still run.
 pub fn stop(parts: &[Named], within: Duration) -> Result<(), Vec<String>> {
     end(parts, within, |part, within| part.stop(within))
+}
+
+/// Like [`stop`], with a separate time limit for each part.
+///
+/// # Errors
+/// One for each part that may still run.
+pub fn stop_each(parts: &[Named], limits: &[Duration]) -> Result<(), Vec<String>> {
+    let stop = |(named, limit): (&Named, &Duration)| named.end(|part| part.stop(*limit)).err();
+    let failed: Vec<String> = parts.iter().zip(limits).rev().filter_map(stop).collect();
+    if failed.is_empty() { Ok(()) } else { Err(failed) }
 }
 
 /// Ends all at once, the last one first, at whatever cost to them.
@@ -71,7 +79,7 @@ fn end(
         .rev()
         .filter_map(|(before, named)| {
             let left = within.saturating_sub(now() - began);
-            named.tell(way(&*named.part, share(parts.get(..before).unwrap_or_default(), left))).err()
+            named.end(|part| way(part, share(parts.get(..before).unwrap_or_default(), left))).err()
         })
         .collect();
     if failed.is_empty() { Ok(()) } else { Err(failed) }
@@ -90,7 +98,7 @@ fn share(before: &[Named], left: Duration) -> Duration {
 /// All of them together, and a sentence for each that is not as it should be, or not as the others.
 #[must_use]
 pub fn status(parts: &[Named]) -> (State, Vec<String>) {
-    let found: Vec<(&Named, State)> = parts.iter().map(|named| (named, named.part.status())).collect();
+    let found: Vec<(&Named, State)> = parts.iter().map(|named| (named, named.status())).collect();
     if found.iter().all(|(_, state)| *state == State::Stopped) {
         let told = parts.iter().filter_map(|named| Some(format!("{}: {}", named.name, named.part.last_words()?)));
         return (State::Stopped, told.collect());
@@ -163,6 +171,7 @@ mod tests {
         let notes = Rc::<RefCell<Vec<String>>>::default();
         let named = |name: &'static str| Named {
             name: name.to_string(),
+            journal: crate::journal::Journal::default(),
             part: Box::new(Fake {
                 name,
                 runs: RefCell::default(),

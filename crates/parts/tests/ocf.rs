@@ -3,6 +3,8 @@
 #![cfg(target_os = "linux")]
 
 mod apart;
+#[path = "ocf/recovery.rs"]
+mod recovery;
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;

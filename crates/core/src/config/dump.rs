@@ -28,7 +28,8 @@ fn write_resource(text: &mut String, resource: &Resource, node: &str) {
     *text += &format!("\nresource {} {{\n", quote(&resource.name));
     let outer = |parameter: &Parameter| parameter.is_allowed(Place::Resource);
     let inner = |parameter: &Parameter| parameter.is_allowed(Place::ResourceNode) && !outer(parameter);
-    write_parameters(text, "\t", outer, |name| value(resource, name));
+    write_parameters(text, "\t", outer, |name| value(resource, name).filter(|_| !is_stop_default(resource, name)));
+    write_stop_defaults(text, resource);
     if let Program::Parts(parts) = &resource.exec {
         parts.iter().for_each(|part| *text += &format!("\t{part}\n"));
     }
@@ -44,6 +45,27 @@ fn write_resource(text: &mut String, resource: &Resource, node: &str) {
         *text += "\t}\n";
     }
     *text += "}\n";
+}
+
+/// Whether a limit is a default that would mean something else if it were written out.
+const fn is_stop_default(resource: &Resource, name: Name) -> bool {
+    match name {
+        Name::StopTimeout => !resource.stop_defaults.is_unused(),
+        Name::KillTimeout => resource.stop_defaults.kill.is_some(),
+        _ => false,
+    }
+}
+
+/// Shows those defaults as comments.
+fn write_stop_defaults(text: &mut String, resource: &Resource) {
+    let defaults = resource.stop_defaults;
+    if !defaults.is_unused() {
+        let agents = if defaults.least_for_agent.is_some() { "; OCF agents get the time they advise" } else { "" };
+        *text += &format!("\t# stop_timeout {} (default{agents})\n", show_duration(resource.stop_timeout));
+    }
+    if let Some(kill) = defaults.kill {
+        *text += &format!("\t# kill_timeout {} (default)\n", show_duration(kill));
+    }
 }
 
 /// Writes a line for each parameter of some that has a value.

@@ -13,6 +13,7 @@
 //! - `check`: what is wrong with the tree on every node;
 //! - `cluster`: `node` and `witness` lines -> what follows from them for this node;
 //! - `resolve`: the tree and the name of this node -> a [`Config`] in which nothing is missing (inheritance, defaults);
+//! - `stop_times`: the time limits of `stop` and `kill`, and their defaults;
 //! - `places`: where in the files stands what is looked for on a machine;
 //! - `controls`: where the daemon may be asked that runs since before the errors of a file;
 //! - `dump`: a [`Config`] -> text that reads as the same [`Config`];
@@ -48,6 +49,7 @@ mod resolve;
 mod secret;
 mod shared;
 mod short;
+mod stop_times;
 mod syntax;
 #[cfg(test)]
 mod tests;
@@ -75,6 +77,8 @@ pub use program::{Part, Program};
 pub(crate) use shared::{DIGEST, PARTS};
 pub use shared::{MAX_SHARED, Shared};
 pub use short::{NotShort, Short, short};
+pub(crate) use stop_times::LONGEST_ADVISED_STOP;
+pub use stop_times::StopDefaults;
 pub use text::decode;
 pub use words::quote as word;
 
@@ -149,6 +153,9 @@ pub struct Resource {
     pub stop_timeout: Duration,
     /// The time limit of the `kill` hook; `None`: what runs it does not know that.
     pub kill_timeout: Option<Duration>,
+    /// How parts are stopped where the file sets no `stop_timeout`.
+    #[serde(default, skip_serializing_if = "StopDefaults::is_unused")]
+    pub stop_defaults: StopDefaults,
     /// The time limit of the `status` hook.
     pub status_timeout: Duration,
     /// The time limit of each of the other hooks.
@@ -268,7 +275,7 @@ impl Resource {
     /// How long the resource may run on when the lease is over: until `kill` has ended it, or `stop` where there is none. A dead primary's votes are held
     /// for `lease` and this, and the drift of clocks.
     pub fn last_budget(&self) -> Duration {
-        self.kill_timeout.unwrap_or(self.stop_timeout)
+        self.kill_limit().unwrap_or(self.stop_timeout)
     }
 
     /// Who may call for it, and is called: its remotes, then its friends.

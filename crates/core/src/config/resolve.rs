@@ -13,6 +13,7 @@ use super::limits::*;
 use super::params::{Name, Place};
 use super::problem::{Hold, Problem};
 use super::program::{Part, Program};
+use super::stop_times;
 use super::syntax::{Section, Setting};
 use super::value::Value;
 use super::words::show_duration;
@@ -157,7 +158,8 @@ fn shared(file: &Section, section: &Section) -> Shared {
     let layers = Layers([None, Some(section), None, Some(file)]);
     let follows =
         |name: Name| file.has_lines && matches!(name, Name::RoleOnStart | Name::Friends) && layers.find(name).is_none();
-    let resource = for_all(file, section);
+    // Nodes of earlier releases must find the same values in the same file.
+    let resource = for_all(file, section).without_stop_defaults();
     let Resource { heartbeat_interval, complaint_count, lease, .. } = resource;
     // 1.0.0-beta.1 divides the default lease among the witnesses in files without `node` lines, too.
     let beta_lease = if file.has_lines || layers.find(Name::Lease).is_some() {
@@ -227,7 +229,8 @@ fn check_resource(section: &Section, layers: &Layers<'_>, node: &NodeName, probl
 fn check_timing(resource: &Resource, layers: &Layers<'_>, problems: &mut Problems) {
     use Name::{ComplaintCount, ComplaintInterval, HeartbeatInterval, KillTimeout, Lease, StopTimeout, Timeout};
     let &Resource { lease, timeout, heartbeat_interval, complaint_interval, complaint_count, .. } = resource;
-    let (last, word) = resource.kill_timeout.map_or((StopTimeout, "stop_timeout"), |_| (KillTimeout, "kill_timeout"));
+    let (last, word) =
+        if resource.promises_kill() { (KillTimeout, "kill_timeout") } else { (StopTimeout, "stop_timeout") };
     let hold = Hold { lease, stop: resource.last_budget(), word };
     let heartbeat = || show_duration(heartbeat_interval);
     let mut tell = |involved: &[Name], problem: Problem<'_>| {
@@ -271,12 +274,6 @@ fn default_lease(heartbeat: Duration, complaint_count: u32, watchers: u32, stop:
     heartbeat.saturating_mul(beats).max(stop.min(whole)).min(longest).max(least)
 }
 
-/// To the millisecond, as it can be written.
-fn default_kill_timeout(heartbeat: Duration) -> Duration {
-    let ms = u64::try_from((heartbeat / KILL_PARTS).as_millis()).unwrap_or(u64::MAX);
-    Duration::from_millis(ms).max(LEAST_KILL_TIMEOUT)
-}
-
 /// In heartbeats: with a shorter one a single answer that is late may cost the lease.
 const LEAST_DEFAULT_LEASE: u32 = 3;
 
@@ -317,20 +314,6 @@ fn program(section: &Section, layers: &Layers<'_>) -> Program {
     Program::Parts(parts.into_iter().map(|(_, part)| part).collect())
 }
 
-/// How long `stop` may take, and how long it takes to end what runs at once, where that is possible.
-fn stop_and_kill(
-    layers: &Layers<'_>,
-    ends_at_once: bool,
-    heartbeat_interval: Duration,
-) -> (Duration, Option<Duration>) {
-    let written = layers.get(Name::KillTimeout, Value::try_as_duration);
-    // Where nobody waits for it, a clean stop has its time.
-    let usual = if written.is_some() || ends_at_once { CLEAN_STOP_TIMEOUT } else { heartbeat_interval };
-    let stop_timeout = layers.duration(Name::StopTimeout, usual);
-    let default = || ends_at_once.then(|| default_kill_timeout(heartbeat_interval).min(stop_timeout));
-    (stop_timeout, written.or_else(default))
-}
-
 fn resource(section: &Section, layers: &Layers<'_>, file: &Section, cluster: Option<Cluster<'_>>) -> Resource {
     // With `node` lines the defaults are those of today, otherwise those of 0.3.
     let usual = if file.has_lines { SHORT_HEARTBEAT_INTERVAL } else { DEFAULT_HEARTBEAT_INTERVAL };
@@ -339,8 +322,9 @@ fn resource(section: &Section, layers: &Layers<'_>, file: &Section, cluster: Opt
     let timeout = if file.has_lines { DEFAULT_TIMEOUT.min(heartbeat_interval * 2) } else { DEFAULT_TIMEOUT };
     let complaint_count = layers.count(Name::ComplaintCount, DEFAULT_COMPLAINT_COUNT);
     let exec = program(section, layers);
-    let (stop_timeout, kill_timeout) = stop_and_kill(layers, exec.ends_at_once(), heartbeat_interval);
-    let last_budget = kill_timeout.unwrap_or(stop_timeout);
+    let written = [Name::StopTimeout, Name::KillTimeout].map(|name| layers.get(name, Value::try_as_duration));
+    let (stop_timeout, kill_timeout, stop_defaults) = stop_times::resolve(&exec, written.into(), heartbeat_interval);
+    let last_budget = kill_timeout.or(stop_defaults.kill).unwrap_or(stop_timeout);
     // A file without `node` lines keeps complaint_count x heartbeat_interval, however many witnesses it has.
     let witnesses = if file.has_lines { watchers(section, file) } else { 1 };
     let lease = default_lease(heartbeat_interval, complaint_count, witnesses, last_budget);
@@ -377,6 +361,7 @@ fn resource(section: &Section, layers: &Layers<'_>, file: &Section, cluster: Opt
         start_timeout: layers.duration(Name::StartTimeout, DEFAULT_START_TIMEOUT),
         stop_timeout,
         kill_timeout,
+        stop_defaults,
         status_timeout: layers.duration(Name::StatusTimeout, DEFAULT_STATUS_TIMEOUT),
         hook_timeout: layers.duration(Name::HookTimeout, DEFAULT_HOOK_TIMEOUT),
         pidfile: layers.path(Name::Pidfile),

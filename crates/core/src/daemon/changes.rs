@@ -5,7 +5,7 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
 use super::{Action, Daemon, MAX_NAMES, Pass, PeerProtocol};
-use crate::config::{Config, Resource, StopFailure};
+use crate::config::{Config, Resource, StopDefaults, StopFailure};
 use crate::daemon::renames::Leavers;
 use crate::daemon::resources::Resources;
 use crate::event::Event;
@@ -187,7 +187,8 @@ impl Daemon {
         let mut list = self.resources.take();
         let mut cx = Context { now: pass.now, common: &mut self.common, out: pass.out };
         for record in forgotten {
-            let settings = Resource { kill_timeout: None, ..borrowed_for(&record.resource, &like) };
+            let settings = borrowed_for(&record.resource, &like);
+            let settings = Resource { kill_timeout: None, stop_defaults: StopDefaults::default(), ..settings };
             let settings = record.runs.as_ref().map(|runs| runs.in_place_of(&settings)).unwrap_or(settings);
             let mut supervisor =
                 Supervisor::new(cx.now, settings, &self.config.node, self.peers == PeerProtocol::Legacy);

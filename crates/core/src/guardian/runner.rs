@@ -70,6 +70,8 @@ pub(crate) struct Runner {
     /// There is no time for a clean `stop`.
     in_haste: bool,
     has_failed: bool,
+    /// The last attempt to end the resource was a `kill`, and it failed.
+    kill_failed: bool,
     steps: Vec<Step>,
 }
 
@@ -112,6 +114,10 @@ impl Runner {
         matches!(self.stage, Stage::Ending(_))
     }
 
+    pub(crate) const fn is_in_haste(&self) -> bool {
+        self.in_haste
+    }
+
     /// What the daemon is told.
     pub(crate) fn is(&self) -> Is {
         Is {
@@ -148,7 +154,7 @@ impl Runner {
 
     /// The resource is known not to run.
     pub(crate) const fn note_stopped(&mut self) {
-        (self.in_haste, self.has_failed) = (false, false);
+        (self.in_haste, self.has_failed, self.kill_failed) = (false, false, false);
     }
 
     /// Calls `stop` once, whatever hook runs.
@@ -157,7 +163,9 @@ impl Runner {
         self.steps.extend((!self.has_failed).then_some(Step::Stopping));
         let is_late = self.expired(now).is_some();
         self.in_haste |= is_late;
-        let hook = if self.in_haste && self.may_kill() { Hook::Kill } else { Hook::Stop };
+        // Nobody promised that a disk or an agent ends within the default time for `kill`. If it needs longer, only a `stop` can succeed.
+        let needs_time = self.kill_failed && self.limits.defaults.kill.is_some();
+        let hook = if self.in_haste && self.may_kill() && !needs_time { Hook::Kill } else { Hook::Stop };
         self.queue(now, |hooks, out| {
             hooks.push_urgent_stop(now, hook, reason, out);
             if is_late {
@@ -201,9 +209,12 @@ impl Runner {
     pub(crate) fn look_at_the_clock(&mut self, now: Instant) {
         let Some(until) = self.expired(now) else { return };
         match &mut self.stage {
-            Stage::Open => self.close(now, EXPIRED.into()),
+            Stage::Open => {
+                self.kill_failed = false;
+                self.close(now, EXPIRED.into());
+            }
             Stage::Ending(tries) if tries.expired != Some(until) => {
-                (tries.expired, tries.again_at) = (Some(until), None);
+                (tries.expired, tries.again_at, self.kill_failed) = (Some(until), None, false);
                 if self.permit.is_some_and(|permit| now >= until + permit.budget.span) {
                     // This process was frozen. The `stop` may have worked meanwhile: no reason yet to reboot.
                     tries.since = now;
@@ -263,8 +274,11 @@ impl Runner {
         let (mut actions, mut ended) = (Vec::new(), Vec::new());
         turn(&mut self.hooks, &mut actions);
         for action in actions {
-            if let (HookAction::Finished(finished), true) = (&action, self.is_ending()) {
-                ended.push(finished.clone());
+            if let HookAction::Finished(finished) = &action {
+                if finished.hook.ends() {
+                    self.kill_failed = finished.hook == Hook::Kill && !finished.outcome.is_success();
+                }
+                ended.extend(self.is_ending().then(|| finished.clone()));
             }
             self.steps.push(Step::Hook(action));
         }

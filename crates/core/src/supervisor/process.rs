@@ -200,6 +200,6 @@ impl Supervisor {
 /// How long a guardian may take to end: `stop` and the check of its work as often as it tries, then what the script is told.
 pub(super) fn end_budget(settings: &Resource) -> Duration {
     let grace = TERM_GRACE + KILL_GRACE;
-    let stop = settings.stop_timeout + settings.status_timeout + grace * 2 + LAST_STOP_PAUSE;
+    let stop = settings.longest_stop() + settings.status_timeout + grace * 2 + LAST_STOP_PAUSE;
     stop * LAST_STOP_TRIES + (settings.hook_timeout + grace) * 2
 }

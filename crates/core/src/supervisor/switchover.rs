@@ -39,7 +39,7 @@ pub(crate) struct Switchover {
 
 impl Switchover {
     pub(crate) fn new(now: Instant, conn: ConnId, settings: &Resource) -> Self {
-        let scripts = settings.stop_timeout + settings.start_timeout + settings.status_timeout * 2;
+        let scripts = settings.longest_stop() + settings.start_timeout + settings.status_timeout * 2;
         Self {
             conn,
             began: now,

@@ -4,7 +4,7 @@
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use crate::config::Resource;
+use crate::config::{Program, Resource};
 use crate::event::Event;
 use crate::guardian::words::Command;
 use crate::hooks::{Finished, Hook};
@@ -112,7 +112,8 @@ impl Secondary {
             base.set_state(found);
             base.set_state(State::Stopping);
         }
-        if base.must_stop && base.resource.kill_timeout.is_some() {
+        let can_hurry = base.resource.kill_timeout.is_some() || matches!(base.resource.exec, Program::Parts(_));
+        if base.must_stop && can_hurry {
             // The lease under which it runs is renewed by nobody, and may be over at any moment.
             base.ward.tell(Command::Hurry);
             return base.stop_now("it runs under a lease that nobody renews");

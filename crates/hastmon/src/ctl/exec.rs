@@ -185,7 +185,7 @@ pub(crate) fn contract(resource: &Resource, node: &str) -> io::Result<Contract> 
         ("status", 1, "it must exit with 1 when the resource was killed"),
     ];
     let last = [(NO_EVENT, 0, "it must exit with 0 for events that it does not know")];
-    let kills = kills.into_iter().filter(|_| resource.kill_timeout.is_some());
+    let kills = kills.into_iter().filter(|_| resource.promises_kill());
     for (event, code, must) in steps.into_iter().chain(kills).chain(last) {
         trial.step(event, code, must)?;
     }

@@ -25,7 +25,7 @@ use super::News;
 use crate::ipc::watched;
 use crate::os::clock;
 use crate::os::realtime::Starter;
-use crate::parts::{CHECK, ROOM};
+use crate::parts::{CHECK, NEW, ROOM};
 use crate::script::{group_of, prepare, printable};
 
 /// So often is looked at what stands by: a disk or a unit does not go within moments.
@@ -120,7 +120,7 @@ pub(super) async fn watch(news: mpsc::Sender<News>, starter: Rc<Starter>, change
                 continue;
             }
             let began = clock::now();
-            match look(&starter, &subject).await {
+            match look(&starter, &subject, false).await {
                 Ok(result) => {
                     let resource = subject.resource.clone();
                     if result.is_ok() {
@@ -197,7 +197,7 @@ pub(super) async fn faults_of_new(starter: &Starter, config: &Config, in_force: 
     let mut faults = Vec::new();
     let look_at_all = async {
         for new in of_config.filter(is_new) {
-            if let Ok(Err(why)) = look(starter, &new).await {
+            if let Ok(Err(why)) = look(starter, &new, true).await {
                 faults.push(format!("{}: {why}", new.resource));
             }
         }
@@ -212,11 +212,11 @@ pub(super) async fn faults_of_new(starter: &Starter, config: &Config, in_force: 
 ///
 /// # Errors
 /// It could not be looked.
-async fn look(starter: &Starter, subject: &Subject) -> io::Result<Result<(), String>> {
+async fn look(starter: &Starter, subject: &Subject, is_new: bool) -> io::Result<Result<(), String>> {
     let Subject { resource, exec, node, role } = subject;
     let reason = "hastmon looks whether its parts could work on this node";
     let mut command = prepare((exec, resource, false), node, *role, (CHECK, LONGEST_LOOK), reason)?;
-    command.args([CHECK, resource]);
+    command.args([CHECK, resource]).args(is_new.then_some(NEW));
     let Some(output) = run(starter, command).await? else {
         return Ok(Err(format!("a look at its parts has not ended after {LONGEST_LOOK:?}: does a disk hang?")));
     };

@@ -9,7 +9,7 @@ use std::process::Stdio;
 use std::rc::Rc;
 use std::time::Duration;
 
-use hastmon_core::config::Resource;
+use hastmon_core::config::{Program, Resource};
 use hastmon_core::guardian::{Guardian, Input};
 use hastmon_core::hooks::{Call, Exit, Hook, Outcome};
 use hastmon_core::types::Role;
@@ -23,6 +23,7 @@ use super::remains::Remains;
 use crate::fence;
 use crate::os::realtime::Starter;
 use crate::os::{heap, process, reboot};
+use crate::parts::StopOptions;
 use crate::script::output::Output;
 use crate::script::{group_of, how_ended, prepare, why_not_started};
 
@@ -253,6 +254,10 @@ impl Scripts {
             (call.hook.name(), limit),
             &call.reason,
         )?;
+        if call.hook.ends() && matches!(resource.exec, Program::Parts(_)) {
+            let options = StopOptions { is_planned: !guardian.is_in_haste(), defaults: guardian.stop_defaults() };
+            command.envs([options.variable()]);
+        }
         command
             .args(call.hook.arguments(&resource.name))
             .envs(guardian.epoch().map(|epoch| ("HASTMON_EPOCH", epoch.to_string())))

@@ -8,6 +8,8 @@ mod support;
 #[cfg(test)]
 mod adoption;
 #[cfg(test)]
+mod agents;
+#[cfg(test)]
 mod check;
 #[cfg(test)]
 mod command_line;

@@ -2,14 +2,14 @@
 //!
 //! What an agent prints is kept for the error when it fails. On success it is thrown away: agents tell what they do at every call.
 
-use std::cell::OnceCell;
+use std::cell::{OnceCell, RefCell};
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use crate::program::{Ended, PATH, last_lines, run};
+use crate::program::{Ended, PATH, last_lines, now, run};
 use crate::{Part, State};
 
 use metadata::Metadata;
@@ -24,6 +24,14 @@ const NOTES: &str = if cfg!(target_os = "linux") { "/run/resource-agents" } else
 const REASON: &str = "ocf-exit-reason:";
 /// The share of a stop that the agent has, in percent. The rest is for saying that it was not enough.
 const STOP_PERCENT: u32 = 95;
+/// Agents reserve up to 10 s of their stop timeout for a forced stop, and round down to seconds. With less than this, pgsql skips the clean shutdown.
+const FORCE_RESERVE: Duration = Duration::from_secs(11);
+/// The time limit of `meta-data`, which takes a second at most unless the agent hangs.
+const METADATA_LIMIT: Duration = Duration::from_secs(8);
+/// The time limit of `validate-all`, and of the probe that confirms its result. Both fit into the 10 s that the daemon allows for a check.
+const QUERY_LIMIT: Duration = Duration::from_secs(4);
+/// Reading the metadata may take this fraction of the time for a stop.
+const QUERY_PARTS: u32 = 4;
 /// What agents are told of the time between two looks, in milliseconds. Only that it is not 0 matters to them: 0 is a first look on a node.
 const INTERVAL: &str = "10000";
 /// Parameters that every agent of Debian has and none tells of: they write down what the agent does.
@@ -54,6 +62,12 @@ pub struct Ocf {
     instance: String,
     /// What it tells about itself, once it was asked: that takes some agents a second.
     metadata: OnceCell<Result<Metadata, String>>,
+    /// The exit code and the error of `validate-all`, once it was run. `None` inside: it passed.
+    validation: OnceCell<Option<(Option<i32>, String)>>,
+    /// A stop may put a clean shutdown before its deadline, because a retry can follow.
+    is_stop_planned: bool,
+    /// See [`Part::refusal`].
+    refusal: RefCell<Option<String>>,
 }
 
 impl Ocf {
@@ -83,7 +97,23 @@ impl Ocf {
             }
         }
         let (provider, name) = (provider.to_owned(), name.to_owned());
-        Ok(Self { provider, name, parameters, instance: instance(resource, number), metadata: OnceCell::new() })
+        Ok(Self {
+            provider,
+            name,
+            parameters,
+            instance: instance(resource, number),
+            metadata: OnceCell::new(),
+            validation: OnceCell::new(),
+            is_stop_planned: false,
+            refusal: RefCell::default(),
+        })
+    }
+
+    /// Sets whether a stop is planned, which means that no other node is about to start the resource.
+    #[must_use]
+    pub const fn with_planned_stop(mut self, is_planned: bool) -> Self {
+        self.is_stop_planned = is_planned;
+        self
     }
 
     fn program(&self) -> PathBuf {
@@ -96,11 +126,15 @@ impl Ocf {
     }
 
     fn metadata(&self) -> Result<&Metadata, String> {
-        self.metadata.get_or_init(|| self.ask_metadata()).as_ref().map_err(Clone::clone)
+        self.metadata_within(METADATA_LIMIT)
     }
 
-    fn ask_metadata(&self) -> Result<Metadata, String> {
-        let ended = self.call("meta-data", &[], None)?;
+    fn metadata_within(&self, within: Duration) -> Result<&Metadata, String> {
+        self.metadata.get_or_init(|| self.ask_metadata(within)).as_ref().map_err(Clone::clone)
+    }
+
+    fn ask_metadata(&self, within: Duration) -> Result<Metadata, String> {
+        let ended = self.call("meta-data", &[], Some(within))?;
         if !ended.succeeded() {
             return Err(self.failure("meta-data", &ended));
         }
@@ -108,14 +142,49 @@ impl Ocf {
         Metadata::read(&ended.output).map_err(unreadable)
     }
 
+    fn check_installed(&self) -> Result<(), String> {
+        let program = self.program();
+        if program.metadata().is_ok_and(|file| file.is_file() && file.permissions().mode() & 0o111 != 0) {
+            return Ok(());
+        }
+        let package = if self.provider == "heartbeat" { ": install the package resource-agents" } else { "" };
+        Err(format!("there is no agent {} on this host ({}){package}", self.agent(), program.display()))
+    }
+
+    /// The exit code and the error of `validate-all`, if it fails.
+    fn validation(&self) -> Option<&(Option<i32>, String)> {
+        let validate = || {
+            // Level 10 checks the parameters against this host, and not only against each other.
+            let ended = self.call("validate-all", &[("OCF_CHECK_LEVEL", "10")], Some(QUERY_LIMIT)).ok()?;
+            // Older agents lack the action.
+            let has_passed = matches!(exit_code(&ended), Some(code::SUCCESS | code::UNKNOWN_ACTION));
+            (!has_passed).then(|| (exit_code(&ended), self.failure("validate-all", &ended)))
+        };
+        self.validation.get_or_init(validate).as_ref()
+    }
+
+    /// The error of `validate-all`, if it reports a missing program or file.
+    fn not_installed(&self) -> Option<&String> {
+        self.validation().filter(|(code, _)| *code == Some(code::NOT_INSTALLED)).map(|(_, why)| why)
+    }
+
+    /// The timeout that the agent is told for a stop that has `limit`.
+    ///
+    /// With a short timeout, agents go straight to a forced stop. So a planned stop reports enough to leave half of `limit` for the clean one, but no
+    /// more than the agent advises. If the agent overruns `limit` as a result, the retry reports the true value.
+    fn reported_stop_timeout(&self, limit: Duration) -> Duration {
+        let wanted = FORCE_RESERVE + limit / 2;
+        if !self.is_stop_planned || wanted <= limit {
+            return limit;
+        }
+        let advised = self.metadata_within(limit / QUERY_PARTS).map(|metadata| metadata.limit("stop"));
+        advised.ok().flatten().map_or(wanted, |advised| advised.min(wanted)).max(limit)
+    }
+
     /// Runs the agent in the environment that it would have from Pacemaker.
     fn call(&self, action: &str, more: &[(&str, &str)], within: Option<Duration>) -> Result<Ended, String> {
+        self.check_installed()?;
         let program = self.program();
-        let executable = program.metadata().is_ok_and(|file| file.is_file() && file.permissions().mode() & 0o111 != 0);
-        if !executable {
-            let package = if self.provider == "heartbeat" { ": install the package resource-agents" } else { "" };
-            return Err(format!("there is no agent {} on this host ({}){package}", self.agent(), program.display()));
-        }
         // The package makes it at boot, but not in containers. Agents that need it tell when it is missing.
         let _ = fs::create_dir_all(NOTES);
         let mut command = Command::new(&program);
@@ -145,8 +214,8 @@ impl Ocf {
     }
 
     /// One look. `interval` 0 asks as on a node where it is not expected: what is missing there is no error.
-    fn look(&self, interval: &str) -> Result<Ended, String> {
-        self.call("monitor", &[("OCF_CHECK_LEVEL", "0"), ("OCF_RESKEY_CRM_meta_interval", interval)], None)
+    fn look(&self, interval: &str, within: Option<Duration>) -> Result<Ended, String> {
+        self.call("monitor", &[("OCF_CHECK_LEVEL", "0"), ("OCF_RESKEY_CRM_meta_interval", interval)], within)
     }
 
     /// What went wrong, with the reason that the agent gives.
@@ -192,14 +261,36 @@ impl Part for Ocf {
 
     fn check(&self) -> Result<(), String> {
         self.check_parameters(self.metadata()?)?;
-        // 10: not only whether the parameters suit each other, but also whether they suit this host.
-        let ended = self.call("validate-all", &[("OCF_CHECK_LEVEL", "10")], None)?;
-        match exit_code(&ended) {
-            // Older agents may lack it.
-            Some(code::SUCCESS | code::UNKNOWN_ACTION) => Ok(()),
-            // Some agents are stricter here than at a start, and the disk with their files may be on another node.
-            _ => Err(format!("{} (it may start all the same: try it)", self.failure("validate-all", &ended))),
-        }
+        self.not_installed().map_or(Ok(()), |why| Err(format!("{why} (it may start all the same: try it)")))
+    }
+
+    /// Pacemaker neither runs `validate-all` nor enforces the metadata, so agents that work can fail both. The proof is a missing agent, or missing
+    /// software that a probe confirms.
+    fn check_can_start(&self) -> Result<(), String> {
+        self.check_installed()?;
+        let Some(why) = self.not_installed() else { return Ok(()) };
+        let probe = self.look("0", Some(QUERY_LIMIT))?;
+        if exit_code(&probe) == Some(code::NOT_INSTALLED) { Err(why.clone()) } else { Ok(()) }
+    }
+
+    /// Some agents validate more strictly than they start, and the disk with their files may be on another node.
+    fn doubt(&self) -> Option<String> {
+        let (_, why) = self.validation().filter(|_| self.not_installed().is_none())?;
+        Some(format!("{why} (it may start all the same: try it)"))
+    }
+
+    fn is_agent(&self) -> bool {
+        true
+    }
+
+    fn refusal(&self) -> Option<String> {
+        self.refusal.borrow().clone()
+    }
+
+    /// Long enough that the agent's own share is what it advises.
+    fn advised_stop(&self) -> Option<Duration> {
+        let advised = self.metadata().ok()?.limit("stop").filter(|advised| !advised.is_zero())?;
+        Some((advised.checked_mul(100)? / STOP_PERCENT).saturating_add(Duration::from_micros(1)))
     }
 
     /// `monitor` is not among them: agents advise 20 s and more for what takes them a moment.
@@ -215,10 +306,14 @@ impl Part for Ocf {
     }
 
     fn stop(&self, within: Duration) -> Result<(), String> {
-        let within = within * STOP_PERCENT / 100;
-        // Some share it out among gentle and other ways.
-        let limit = within.as_millis().to_string();
-        let ended = self.call("stop", &[("OCF_RESKEY_CRM_meta_timeout", &limit)], Some(within))?;
+        let (began, limit) = (now(), within * STOP_PERCENT / 100);
+        // Some agents divide this time between a clean and a forced stop.
+        let timeout = self.reported_stop_timeout(limit).as_millis().to_string();
+        let left = limit.saturating_sub(now() - began);
+        let ended = self.call("stop", &[("OCF_RESKEY_CRM_meta_timeout", &timeout)], Some(left))?;
+        let is_refused =
+            matches!(exit_code(&ended), Some(code::ARGUMENTS | code::NOT_INSTALLED | code::NOT_CONFIGURED));
+        self.refusal.replace(is_refused.then(|| self.failure("stop", &ended)));
         match exit_code(&ended) {
             Some(code::SUCCESS | code::NOT_RUNNING) => Ok(()),
             // Its files may be on a disk that another node has now.
@@ -227,22 +322,36 @@ impl Part for Ocf {
         }
     }
 
+    fn probe(&self, within: Duration) -> State {
+        match self.look("0", Some(within)) {
+            Ok(ended) => healthy_state(&ended).unwrap_or_else(|| State::Unclear(self.failure("monitor", &ended))),
+            Err(why) => State::Unclear(why),
+        }
+    }
+
     /// Asks first as on the node where it runs: then agents are patient with a service that is being reloaded. What they call an error there may be
     /// how a node without the disk of the resource looks, so they are asked again.
     fn status(&self) -> State {
-        let ended = match self.look(INTERVAL) {
+        let ended = match self.look(INTERVAL, None) {
             Ok(ended) => ended,
             Err(why) => return State::Unclear(why),
         };
-        match exit_code(&ended) {
-            Some(code::SUCCESS | code::PROMOTED | code::DEGRADED | code::DEGRADED_PROMOTED) => return State::Runs,
-            Some(code::NOT_RUNNING) => return State::Stopped,
-            _ => {}
+        if let Some(state) = healthy_state(&ended) {
+            return state;
         }
-        match self.look("0").map(|again| exit_code(&again)) {
+        match self.look("0", None).map(|again| exit_code(&again)) {
             Ok(Some(code::NOT_RUNNING | code::NOT_INSTALLED)) => State::Stopped,
             _ => State::Unclear(self.failure("monitor", &ended)),
         }
+    }
+}
+
+/// The state that a monitor reports, unless it failed.
+fn healthy_state(ended: &Ended) -> Option<State> {
+    match exit_code(ended)? {
+        code::SUCCESS | code::PROMOTED | code::DEGRADED | code::DEGRADED_PROMOTED => Some(State::Runs),
+        code::NOT_RUNNING => Some(State::Stopped),
+        _ => None,
     }
 }
 

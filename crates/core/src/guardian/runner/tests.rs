@@ -148,3 +148,34 @@ fn a_stop_that_has_worked_while_the_process_was_frozen_is_no_failure() {
     bench.take(Move::Exit(0));
     assert!(bench.told.is_some() && !bench.runner.has_failed);
 }
+
+/// A runner for parts that have neither `stop_timeout` nor `kill_timeout`, with a script and an agent among them.
+fn with_default_limits() -> Bench {
+    let mut bench = Bench::new(false);
+    let stop_defaults = crate::config::StopDefaults { kill: Some(BUDGET), least_for_agent: Some(BUDGET) };
+    bench.runner.reconfigure(&Resource { stop_timeout: BUDGET * 30, stop_defaults, ..crate::testing::resource("") });
+    bench
+}
+
+#[test]
+fn an_agent_may_stop_for_minutes_but_is_killed_when_the_lease_ends() {
+    let mut bench = with_default_limits();
+    bench.take(Move::Close);
+    let first = bench.running.clone();
+    for _ in 0..200 {
+        bench.take(Move::WaitMs(1000));
+        bench.take(Move::Renew);
+    }
+    assert_eq!((&bench.running, bench.told), (&first, None));
+    bench.take(Move::WaitMs(3000));
+    assert_eq!(bench.running.map(|call| call.hook), Some(Hook::Kill));
+}
+
+#[test]
+fn parts_that_outlast_the_default_kill_get_a_full_stop_next() {
+    let mut bench = with_default_limits();
+    bench.take(Move::WaitMs(3000));
+    assert_eq!(bench.running.as_ref().map(|call| call.hook), Some(Hook::Kill));
+    [Move::Exit(1), Move::Exit(2), Move::WaitMs(1000)].into_iter().for_each(|step| bench.take(step));
+    assert_eq!(bench.running.map(|call| call.hook), Some(Hook::Stop));
+}

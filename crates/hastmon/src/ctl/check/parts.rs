@@ -6,6 +6,7 @@ use std::time::Duration;
 use hastmon_core::config::{Part, Places, Program, Resource};
 use hastmon_core::hooks::Hook;
 use hastmon_core::types::Role;
+use hastmon_parts::sequence::Named;
 
 use super::{Findings, files, prefix};
 use crate::parts;
@@ -21,7 +22,7 @@ pub(super) fn look(resource: &Resource, node: &str, places: &Places, found: &mut
     }
     let (name, stop) = (&resource.name, resource.stop_timeout);
     let asks = |part: &Part| matches!(part, Part::Unit(_) | Part::Process(_));
-    if resource.kill_timeout.is_none() && stop < SHORT_STOP && parts.iter().any(asks) {
+    if resource.kill_limit().is_none() && stop < SHORT_STOP && parts.iter().any(asks) {
         let place = parts.iter().find(|part| asks(part)).map_or(String::new(), |part| place_of(places, name, part));
         found.warning(format!(
             "{place}{name}: a unit or process is killed before stop_timeout, {stop:?}, is over: set `stop_timeout` if it needs longer, \
@@ -45,19 +46,35 @@ pub(super) fn look(resource: &Resource, node: &str, places: &Places, found: &mut
             found.error(told);
         }
     }
-    for named in &named {
+    look_at_advice(resource, &named, places, found);
+}
+
+/// Reports the doubts of parts, and time limits that are shorter than the parts advise.
+fn look_at_advice(resource: &Resource, named: &[Named], places: &Places, found: &mut Findings) {
+    let (name, mut stops) = (&resource.name, Duration::ZERO);
+    for named in named {
         let about = format!("{}{name}: {}", prefix(places.part(name, &named.name)), named.name);
         if let Some(why) = named.part.doubt() {
             found.warning(format!("{about}: {why}"));
         }
         for (event, advised) in named.part.advised_limits() {
-            let limit = if event == Hook::Start.name() { resource.start_timeout } else { resource.stop_timeout };
+            let is_start = event == Hook::Start.name();
+            let limit = if is_start { resource.start_timeout } else { resource.longest_stop() };
+            if !is_start && advised <= limit {
+                stops = stops.saturating_add(advised);
+            }
             if advised > limit {
                 found.warning(format!(
                     "{about}: it advises {advised:?} for its {event}, which is ended after {limit:?} here: set `{event}_timeout` if it needs longer"
                 ));
             }
         }
+    }
+    if stops > resource.longest_stop() {
+        found.warning(format!(
+            "{name}: its agents together advise {stops:?} to stop, but they share a stop_timeout of {:?}: raise or remove `stop_timeout`",
+            resource.longest_stop()
+        ));
     }
 }
 
