@@ -13,6 +13,8 @@ pub mod feeder;
 mod fence;
 mod file_name;
 pub mod forker;
+#[cfg(test)]
+mod format_tests;
 pub mod guardian;
 mod history;
 mod includes;

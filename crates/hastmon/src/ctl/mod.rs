@@ -14,7 +14,7 @@ mod setup;
 mod shorten;
 mod trial;
 mod upgrade;
-mod view;
+pub(crate) mod view;
 mod watch;
 
 pub use commands::main;

@@ -1,5 +1,5 @@
-//! Nodes of the last release and of today in one cluster, and the way from the one to the other. The programs of the release have to be built
-//! first, which `tests/run` does: `HASTMON_TEST_RELEASED` is the directory that they are in.
+//! Upgrades from the release 4d2dd63, and clusters that mix it with the current build. `tests/run` builds the programs of the releases
+//! first, and names their directory in `HASTMON_TEST_RELEASED`.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -11,12 +11,17 @@ use crate::support::time::{stays, wait_for};
 
 const LONG_ENOUGH: std::time::Duration = std::time::Duration::from_secs(12);
 
-fn released(program: &str) -> PathBuf {
-    let directory = std::env::var("HASTMON_TEST_RELEASED")
-        .expect("HASTMON_TEST_RELEASED: where the programs of the last release are");
-    let path = PathBuf::from(directory).join(program);
+/// The path of a program of the release with this commit.
+pub(super) fn program_of(release: &str, program: &str) -> PathBuf {
+    let directory =
+        std::env::var("HASTMON_TEST_RELEASED").expect("HASTMON_TEST_RELEASED: the output of tests/released");
+    let path = PathBuf::from(directory).join(release).join(program);
     assert!(path.exists(), "{} is not there", path.display());
     path
+}
+
+fn released(program: &str) -> PathBuf {
+    program_of("4d2dd63", program)
 }
 
 /// Starts a node's daemon, that of the release or that of today.
@@ -59,7 +64,7 @@ fn one_cluster(old: &[&str]) {
 macro_rules! in_every_place {
     ($($name:ident: $old:expr,)*) => {$(
         #[test]
-        #[ignore = "takes the programs of the last release, which tests/run builds"]
+        #[ignore = "needs the programs of the releases, which tests/run builds"]
         fn $name() {
             one_cluster(&$old);
         }
@@ -81,7 +86,7 @@ fn starts_and_stops(lab: &Lab) -> usize {
 
 /// The documented way: pause with what is installed, replace each daemon, resume.
 #[test]
-#[ignore = "takes the programs of the last release, which tests/run builds"]
+#[ignore = "needs the programs of the releases, which tests/run builds"]
 fn a_cluster_of_the_release_moves_to_this_one_under_a_running_resource() {
     let lab = plan(&["a", "b", "w"]).loopback();
     lab.nodes().for_each(|node| start(&lab, node, true));
@@ -111,7 +116,7 @@ fn a_cluster_of_the_release_moves_to_this_one_under_a_running_resource() {
 
 #[test]
 #[cfg(target_os = "linux")]
-#[ignore = "takes the programs of the last release, which tests/run builds"]
+#[ignore = "needs the programs of the releases, which tests/run builds"]
 fn upgrade_says_how_to_replace_a_daemon_of_the_release_that_was_started_by_hand() {
     let lab = plan(&["a", "b", "w"]).loopback();
     let (program, new) = (lab.dir().join("hastmon"), lab.dir().join("new"));
@@ -131,7 +136,7 @@ fn upgrade_says_how_to_replace_a_daemon_of_the_release_that_was_started_by_hand(
 
 /// Without a pause it costs what a switchover does.
 #[test]
-#[ignore = "takes the programs of the last release, which tests/run builds"]
+#[ignore = "needs the programs of the releases, which tests/run builds"]
 fn daemons_that_are_replaced_one_by_one_hand_the_resource_over_once() {
     let lab = plan(&["a", "b", "w"]).loopback();
     lab.nodes().for_each(|node| start(&lab, node, true));

@@ -1,0 +1,60 @@
+//! JSON between the daemon, its workers and its helper processes, and in the history. The samples have every variant and every field.
+
+use hastmon_core::config::{Config, Part};
+use hastmon_core::event::Event;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+
+use super::assert_rewritten;
+use crate::{checker, feeder, forker, history, ipc};
+
+fn read<T: DeserializeOwned>(old: &Value) -> Result<T, String> {
+    serde_json::from_str(&old.to_string()).map_err(|error| error.to_string())
+}
+
+fn rewrite<T: Serialize + DeserializeOwned>(old: &Value) -> Result<Value, String> {
+    Ok(serde_json::to_value(read::<T>(old)?).unwrap())
+}
+
+/// The text of the event is free, so the sample supplies it.
+fn rewrite_history(old: &Value) -> Result<Value, String> {
+    let bytes = old.to_string().into_bytes();
+    let line = history::Line::read(&bytes).ok_or("not a line of the history")?;
+    let seq = old["seq"].as_u64().unwrap();
+    let record = history::Record::new(line.unix_ms, seq, &line.node, line.resource.as_deref(), line.epoch, read(old)?);
+    let record = history::Record { text: line.text.to_string(), ..record };
+    Ok(serde_json::from_slice(&record.to_line()).unwrap())
+}
+
+#[test]
+fn released_json_is_read_and_written() {
+    assert_rewritten("json.txt", |name, old| match name {
+        "parts" => rewrite::<Vec<Part>>(old),
+        "config" => rewrite::<Config>(old),
+        "event" => rewrite::<Event>(old),
+        "history" => rewrite_history(old),
+        "greeting" => rewrite::<ipc::Greeting>(old),
+        "to_worker" => rewrite::<ipc::ToWorker>(old),
+        "from_worker" => rewrite::<ipc::FromWorker>(old),
+        "to_fork_server" => rewrite::<forker::ToForker>(old),
+        "fork_started" => rewrite::<forker::Started>(old),
+        "fork_ended" => rewrite::<forker::Ended>(old),
+        "to_status_runner" => rewrite::<Vec<checker::ToChecker>>(old),
+        "status_ended" => rewrite::<Vec<checker::Ended>>(old),
+        "watchdog_setup" => rewrite::<feeder::Setup>(old),
+        "watchdog_armed" => rewrite::<feeder::Armed>(old),
+        "to_watchdog_feeder" => rewrite::<feeder::Word>(old),
+        _ => Err("unknown kind of sample".to_owned()),
+    });
+}
+
+/// The kind is derived twice: by serde for JSON, and by strum for metrics and `HASTMON_EVENT`.
+#[test]
+fn each_released_event_has_the_same_kind_everywhere() {
+    for (_, old) in super::samples("json.txt").iter().filter(|(name, _)| name == "event") {
+        // A repeated event has the kind of the event within it.
+        let kind = old.pointer("/detail/last/kind").unwrap_or(&old["kind"]);
+        assert_eq!(read::<Event>(old).unwrap().kind(), *kind);
+    }
+}

@@ -1,0 +1,35 @@
+//! Reads the golden files in this directory. Never edit those of a release to make a test pass: its programs are still in use.
+//!
+//! With `HASTMON_TEST_RECORD=DIRECTORY` the tests also write what the current build produces into that directory. The files of a release
+//! are that output at its commit, less the lines of `observed.txt` that depend on timing or on the laboratory.
+//! To pin a new release, first add an input line for each new variant, field or literal.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::Path;
+
+/// The commit of the last release.
+const RELEASE: &str = "53ab386";
+
+/// The lines of a golden file, without comments.
+pub(crate) fn lines(file: &str) -> Vec<String> {
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden").join(RELEASE).join(file);
+    let text = fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
+    let lines: Vec<String> = text.lines().filter(|line| !line.starts_with('#')).map(str::to_owned).collect();
+    assert!(!lines.is_empty(), "{} is empty", path.display());
+    lines
+}
+
+/// Writes the lines that the current build produces, if that was requested.
+pub(crate) fn record<'a>(file: &str, lines: impl IntoIterator<Item = &'a String>) {
+    if let Some(directory) = std::env::var_os("HASTMON_TEST_RECORD") {
+        let text = lines.into_iter().fold(String::new(), |text, line| text + line + "\n");
+        fs::write(Path::new(&directory).join(file), text).unwrap();
+    }
+}
+
+/// The lines of a golden file that are not among `found`.
+pub(crate) fn missing(file: &str, found: &BTreeSet<String>) -> Vec<String> {
+    record(file, found);
+    lines(file).into_iter().filter(|line| !found.contains(line)).collect()
+}
