@@ -1,12 +1,13 @@
 //! The processes of workers, as far as the main daemon is concerned: each is forked by a process of its own ([`forker`](crate::forker)). That one is
-//! started when it is needed first, and again when it has died; the workers that it has forked live on.
+//! started when it is first needed. If it dies, its workers live on. It is replaced at once if it watches over the daemon, and otherwise when
+//! the next worker is started.
 
 use std::cell::Cell;
 use std::ffi::OsString;
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::path::Path;
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 use std::time::Duration;
 
 use hastmon_core::hooks::Exit;
@@ -24,6 +25,8 @@ use crate::os::{heap, title};
 /// A forker answers within a millisecond, and on a machine that does more than it can within a second or two. One that has not after this time hangs, and
 /// every takeover with it: it is killed, and another one asked.
 const SILENCE: Duration = Duration::from_secs(3);
+/// A fork server is not replaced sooner than this after its start, so that one that cannot run does not keep the daemon busy.
+const RESTART_SPACING: Duration = Duration::from_secs(1);
 /// A worker that has closed its channel ends at once: it is looked for that often,
 const LOOK_FIRST: Duration = Duration::from_millis(1);
 /// and when it does not, less and less often.
@@ -115,7 +118,7 @@ impl Forks {
     ///
     /// # Errors
     /// There is no process for it.
-    pub(super) async fn start(&self, title: &str) -> io::Result<(Fork, Channel)> {
+    pub(super) async fn start(self: &Rc<Self>, title: &str) -> io::Result<(Fork, Channel)> {
         let forker = self.living().await?;
         let started = forker.fork(title).await;
         if started.is_err() && forker.is_lost.get() {
@@ -125,7 +128,7 @@ impl Forks {
         started
     }
 
-    async fn living(&self) -> io::Result<Rc<Forker>> {
+    async fn living(self: &Rc<Self>) -> io::Result<Rc<Forker>> {
         let mut forker = self.forker.lock().await;
         if let Some(forker) = forker.as_ref().filter(|forker| !forker.is_lost.get()) {
             return Ok(Rc::clone(forker));
@@ -143,7 +146,7 @@ impl Forks {
             is_dismissed: Cell::new(false),
             kill: Notify::new(),
         });
-        tokio::task::spawn_local(Rc::clone(&new).reap(process));
+        tokio::task::spawn_local(Rc::clone(&new).reap(process, Rc::downgrade(self)));
         *forker = Some(Rc::clone(&new));
         Ok(new)
     }
@@ -155,17 +158,22 @@ impl Forker {
         self.kill.notify_one();
     }
 
-    /// Waits for its end, and kills it when it is to be.
-    async fn reap(self: Rc<Self>, mut process: Child) {
+    /// Waits for the process to exit, or kills it on request, and then has it replaced.
+    async fn reap(self: Rc<Self>, mut process: Child, forks: Weak<Forks>) {
+        let earliest_restart = tokio::time::Instant::now() + RESTART_SPACING;
         let ended = tokio::select! {
             ended = process.wait() => ended.map(drop),
             () = self.kill.notified() => process.kill().await,
         };
         self.is_lost.set(true);
         match ended {
-            Ok(()) if self.is_dismissed.get() => {}
-            Ok(()) => log::warn!("the process that starts workers has ended; the next start begins another one"),
+            Ok(()) if self.is_dismissed.get() => return,
+            Ok(()) => log::warn!("the process that starts workers has ended; it will be replaced"),
             Err(error) => log::error!("the process that starts workers: {error}"),
+        }
+        tokio::time::sleep_until(earliest_restart).await;
+        if let Some(forks) = forks.upgrade() {
+            forks.keep();
         }
     }
 

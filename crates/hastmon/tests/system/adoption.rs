@@ -393,3 +393,23 @@ fn without_a_daemon_a_stop_that_fails_is_tried_on_until_the_next_daemon_does_tha
     lab.as_usual("a", "stop");
     lab.wait_stopped("a");
 }
+
+/// While there is no fork server, nothing would replace a daemon that dies.
+#[test]
+fn a_dead_fork_server_is_replaced_without_waiting_for_the_periodic_check() {
+    let lab = in_background(plan());
+    let mut dead = titled(&lab, FORKER);
+    let mut delays = Vec::new();
+    // The first kill aligns the others with the periodic check, which comes every 5 s. One quick replacement is enough on a busy machine.
+    for _ in 0..4 {
+        // A fork server that dies young is replaced after a pause.
+        pause(Duration::from_secs(1));
+        let killed = now_ns();
+        process::signal(dead, Signal::KILL);
+        wait_for("it is dead", || !process::alive(dead));
+        dead = titled(&lab, FORKER);
+        delays.push(Duration::from_nanos(now_ns() - killed));
+    }
+    assert!(delays.iter().skip(1).any(|delay| *delay < Duration::from_secs(2)), "{delays:?}");
+    assert_eq!(lab.count("a", "stop res"), 0);
+}
