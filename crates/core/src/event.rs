@@ -424,6 +424,12 @@ pub enum Event {
     /// It gives votes again, after an event that said why it gives none.
     #[error("this node gives votes again")]
     VotesAgain,
+    /// A reload changed the duration of the lease or of the stop after it, but no majority could vote for that change.
+    #[error(
+        "keeping the previous lease and stop timeouts, because too few nodes can vote for the reloaded ones; hastmonctl status shows why. \
+         The change takes effect as soon as a majority can vote"
+    )]
+    LeaseChangePostponed,
     /// What the node has promised before cannot be read, so it gives no votes.
     #[error("this node gives no votes until it can read what it has promised: {why}")]
     RecordUnreadable {

@@ -275,6 +275,7 @@ impl Supervisor {
             }
             Process::None | Process::Running(_) | Process::Ending { .. } | Process::Pausing(_) => {}
         }
+        self.latest.tenure.iter_mut().for_each(|tenure| tenure.set_own_vote_fails(self.peers.no_votes().is_some()));
         self.mind_tenure(cx);
         self.mind_liveness(cx);
         self.mind_peers(cx);

@@ -88,7 +88,7 @@ impl Event {
             Self::Paused(_) | Self::PausedTooLong(_) | Self::RunsWhilePaused | Self::NotLeftRunning { .. } => {
                 Level::Warning
             }
-            Self::NodeMissed { .. } => Level::Warning,
+            Self::NodeMissed { .. } | Self::LeaseChangePostponed => Level::Warning,
             Self::Disconnected { .. } | Self::Unreachable { .. } | Self::WayLost { .. } | Self::NameUnknown { .. } => {
                 Level::Warning
             }

@@ -247,6 +247,27 @@ impl Claim {
         }
     }
 
+    /// Keeps renewing the epoch that is held, instead of asking for a higher one with new terms. Returns false if the terms have not
+    /// changed, or if a higher epoch was already requested: voters that got that request refuse to renew the old epoch.
+    pub fn postpone_new_terms(&mut self) -> bool {
+        let is_change = self.terms != self.wanted && !self.is_forced();
+        match &mut self.phase {
+            Phase::Holding { epoch, raise, .. } if is_change && self.asked <= *epoch => {
+                *raise = None;
+                true
+            }
+            _ => false,
+        }
+    }
+
+    /// Undoes [`postpone_new_terms`](Self::postpone_new_terms), unless the lease has ended.
+    pub fn resume_new_terms(&mut self, now: Instant) {
+        let higher = self.raise_for_terms().filter(|_| self.holds(now));
+        if let Phase::Holding { raise, .. } = &mut self.phase {
+            *raise = raise.or(higher);
+        }
+    }
+
     /// Stands for the lease: these nodes will be asked.
     pub fn stand(&mut self, now: Instant, asked: impl IntoIterator<Item = String>) -> Ask {
         self.stand_as(now, Kind::Vote, asked)

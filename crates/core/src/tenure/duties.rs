@@ -26,6 +26,11 @@ impl Tenure {
         }
     }
 
+    /// Records whether this node's own voter is unable to write its vote.
+    pub(crate) fn set_own_vote_fails(&mut self, fails: bool) {
+        self.members.iter_mut().for_each(|members| members.set_own_vote_fails(fails));
+    }
+
     /// A secondary stands for the lease for a while; a primary that waits for it asks again. `highest`: the epoch that the voter of this node has seen.
     /// `released`: the lease was given back a moment ago, so votes are free whatever was heard of them.
     pub fn stand(&mut self, highest: u64, released: bool, given_back: Option<GivenBack>) {

@@ -34,6 +34,7 @@ mod links;
 mod member;
 mod release;
 mod routine;
+mod terms;
 mod told;
 
 use member::{Link, Member};
@@ -111,6 +112,10 @@ pub struct Members {
     leaves: bool,
     /// The daemon is being replaced, and the lease is too short for that: votes shall be kept until then.
     bridges_until: Option<Instant>,
+    /// This node's own voter cannot write its vote.
+    own_vote_fails: bool,
+    /// The lease is renewed with its old terms, because no majority could vote for the reloaded ones.
+    are_terms_postponed: bool,
 }
 
 /// A lease that is over. Who was not connected to its holder then has not heard of it, and would keep its vote until the end.
@@ -188,6 +193,8 @@ impl Members {
             counts: part.counts.clone(),
             leaves: false,
             bridges_until: None,
+            own_vote_fails: false,
+            are_terms_postponed: false,
         };
         members.counts.tell(members.configured().0);
         part.unasked.iter().for_each(|other| members.stand_in_for(other.clone()));
@@ -410,6 +417,7 @@ impl Members {
         (self.told_state, self.asked_by) = (base.state, self.claim.voters().digest());
         self.rested = 0;
         self.mind_pause(now, base);
+        self.check_new_terms(now, base);
         let ask = self.claim.renew(now);
         let voters = self.configured();
         for member in &mut self.list {

@@ -495,3 +495,26 @@ fn a_new_cluster_asks_again_as_soon_as_its_last_voter_has_looked_for_a_record() 
     assert_eq!(hope(Refusal::New { left: s(10) }), Outcome::Lost(Some(s(1))));
     assert_eq!(hope(bound(s(10))), Outcome::Lost(Some(s(10))));
 }
+
+#[test]
+fn new_terms_can_be_postponed_until_their_epoch_is_requested() {
+    let (mut claim, longer) = (holder(), Terms::with_stop(s(9), s(1)));
+    assert!(!claim.postpone_new_terms());
+    claim.reconfigure(nodes("a b c"), longer);
+    assert!(claim.postpone_new_terms());
+    let ask = claim.renew(at(1000)).unwrap();
+    assert_eq!((ask.kind, ask.epoch, ask.hold), (Kind::Renew, 1, TERMS.hold()));
+    claim.resume_new_terms(at(2000));
+    let ask = claim.renew(at(2000)).unwrap();
+    assert_eq!((ask.kind, ask.epoch, ask.hold), (Kind::Vote, 2, longer.hold()));
+    assert!(!claim.postpone_new_terms() && claim.is_raising());
+}
+
+#[test]
+fn postponed_terms_do_not_revive_a_lost_lease() {
+    let mut claim = holder();
+    claim.reconfigure(nodes("a b c"), Terms::with_stop(s(9), s(1)));
+    assert!(claim.postpone_new_terms() && claim.lose(at(1000)));
+    claim.resume_new_terms(at(1000));
+    assert!(!claim.is_raising());
+}

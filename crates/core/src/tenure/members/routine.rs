@@ -32,7 +32,7 @@ impl Members {
     /// What is said to the others at each heartbeat as long as nothing changes, and what is asked of them; `None`: something is under way. One
     /// that cannot be reached is no reason to stay awake.
     pub(crate) fn routine(&self, now: Instant, base: &Base) -> Option<(Vec<SessionId>, Option<Held>, Instant)> {
-        let is_idle = self.candidacy.is_none() && self.new_voters.is_none();
+        let is_idle = self.candidacy.is_none() && self.new_voters.is_none() && !self.are_terms_postponed;
         let is_clear =
             !self.may_run && self.withheld.is_none() && self.keep_until.is_none() && self.refusals.is_empty();
         if !is_idle || !is_clear || self.awake > 0 || self.told_state != base.state {

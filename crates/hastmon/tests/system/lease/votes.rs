@@ -238,3 +238,38 @@ fn a_state_directory_that_is_read_only_keeps_the_daemon_from_starting() {
     let said = output.stderr.contains("mount it for writing") && output.stderr.contains(&dir.display().to_string());
     assert!(said, "{output:?}");
 }
+
+/// Reloads a longer lease while two of the three nodes cannot write votes, then repairs their disks.
+fn reload_lease_with_full_disks(full: [&str; 2]) {
+    if hosts::are_skipped() {
+        return;
+    }
+    let lab = plan(&["a", "b", "w"]).loopback();
+    lab.nodes().for_each(|node| start_with_own_disk(&lab, node));
+    lab.standard_roles();
+    lab.wait_status("a", "primary", "run");
+    wait_says(&lab, "a", "lease", "3 of 3 votes");
+    let before = epoch(&lab, "a");
+    full.iter().for_each(|node| where_it_is(&lab, node, "! cat /dev/zero 2>/dev/null >$dir/large"));
+    full.iter().for_each(|node| wait_says(&lab, node, "votes", "make room"));
+    // The primary learns of it from the replies to its next heartbeats.
+    lab.wait_call("a", "status res", lab.count("a", "status res") + 3);
+    lab.write_config(&lab.standard_config().replacen("lease 5", "lease 6", 1));
+    assert_eq!(lab.ctl("a", &["reload"]).code, 0);
+    stays(std::time::Duration::from_secs(8), "it runs on a", || lab.running("a") == 1);
+    assert_eq!(epoch(&lab, "a"), before);
+    assert_eq!(lab.log_text("a").matches("keeping the previous lease").count(), 1);
+    where_it_is(&lab, full[0], "rm $dir/large");
+    wait_for("the new lease is in force", || epoch(&lab, "a") > before);
+    assert_eq!((lab.running("a"), lab.count("a", "stop res")), (1, 0));
+}
+
+#[test]
+fn a_reloaded_lease_waits_while_the_other_nodes_cannot_write_votes() {
+    reload_lease_with_full_disks(["b", "w"]);
+}
+
+#[test]
+fn a_reloaded_lease_waits_while_the_primary_and_another_node_cannot_write_votes() {
+    reload_lease_with_full_disks(["a", "b"]);
+}
