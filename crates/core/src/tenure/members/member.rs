@@ -33,7 +33,7 @@ pub(super) struct Member {
     pub(super) heard: Option<Heard>,
     /// When that was.
     pub(super) heard_at: Instant,
-    /// It has given its lease back since, and may have done so because its daemon ends.
+    /// A lease was released after its last reply. It may be shutting down or have failed, so it does not count until it replies again.
     pub(super) may_leave: bool,
     pub(super) unreached: Unreached,
     /// The script knows of the connection.

@@ -21,11 +21,12 @@ impl Members {
     pub(crate) fn note_given_back(&mut self, now: Instant, lease: Option<GivenBack>) {
         let is_known = |lease: &GivenBack| self.given_back.as_ref().is_some_and(|known| known.lease == *lease);
         if let Some(lease) = lease.filter(|lease| lease.node != self.claim.me() && !is_known(lease)) {
-            let holder = self.list.iter_mut().find(|member| member.node.as_ref() == Some(&lease.node));
-            holder.into_iter().for_each(|holder| holder.may_leave = true);
+            // The holder may be shutting down, and another voter may have failed without a timeout yet. A vote request that relies on them
+            // uses up an epoch, and the holder waits a whole lease after its restart because of that gap. So only new replies count.
+            self.list.iter_mut().for_each(|member| member.may_leave = true);
             self.given_back = Some(Over { lease, told: BTreeSet::new() });
             if !self.is_worth_asking() {
-                // Its answer tells whether it still votes.
+                // The replies show who still votes.
                 self.wake(now);
             }
         }
