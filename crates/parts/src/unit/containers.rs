@@ -13,6 +13,8 @@ use crate::container::{self, Call, Kind};
 const PROPERTY: &str = "container ";
 /// Prefix of the recorded lines that hold an `ExecStop=` command. Workers of earlier releases read and write only these.
 const COMMAND: &str = "end ";
+/// A noted line: the engine has answered a query during this run, so it may have started containers.
+const ENGINE_WORKS: &str = "engine works";
 /// The ID of a record that consists of such commands alone.
 const UNKNOWN_UNIT: &str = "-";
 /// The properties with commands that may end containers.
@@ -38,6 +40,9 @@ pub(super) enum Ending {
     Failed,
     /// The client or `ExecStop=` was killed.
     Killed,
+    /// The unit has failed, and its engine has never answered: the engine is down, or a Compose file is invalid. Unless
+    /// the engine reports a container, there is none. A failed stop would keep the resource from a node that works.
+    NeverStarted,
 }
 
 /// Units with containers, each reduced to the properties that are needed to end them.
@@ -89,15 +94,42 @@ impl Containers {
         self.0.iter().any(|unit| unit.id() == UNKNOWN_UNIT)
     }
 
+    /// The record of a running family. Asks the engine until it has answered once, which `noted` remembers.
+    pub(super) fn notes(&self, noted: &[String], path: &OsStr, until: Duration) -> Vec<String> {
+        let answers = |unit| {
+            let is_known =
+                |engine: Engine<'_>| engine.targets.is_empty() || !matches!(engine.presence(), Presence::Unknown(_));
+            Engine::of(unit, path, until).is_ok_and(is_known)
+        };
+        let works = !self.is_empty() && (noted.iter().any(|line| line == ENGINE_WORKS) || self.0.iter().any(answers));
+        self.lines().into_iter().chain(works.then(|| ENGINE_WORKS.to_owned())).collect()
+    }
+
+    /// Whether these notes leave it open that the engine has worked. Earlier releases have not asked it.
+    pub(super) fn engine_may_have_worked(noted: &[String]) -> bool {
+        noted.iter().any(|line| line == ENGINE_WORKS) || Self::parse(noted).is_incomplete()
+    }
+
     /// Checks that none of them runs, and changes nothing.
     pub(super) fn verify_gone(&self, path: &OsStr, ending: Ending, until: Duration) -> Result<(), String> {
-        self.0.iter().try_for_each(|unit| Engine::of(unit, path, until)?.verify_gone(ending))
+        self.engines(path, ending, until).try_for_each(|engine| engine?.verify_gone(ending))
     }
 
     /// Ends all of them at once. A failure for one unit does not spare the containers of the next.
     pub(super) fn end(&self, path: &OsStr, ending: Ending, until: Duration) -> Result<(), String> {
-        let results: Vec<_> = self.0.iter().map(|unit| Engine::of(unit, path, until)?.end(ending)).collect();
+        let results: Vec<_> = self.engines(path, ending, until).map(|engine| engine?.end(ending)).collect();
         results.into_iter().collect()
+    }
+
+    /// A missing user or environment file is no error for a unit that has never started: it is the reason.
+    fn engines<'a>(
+        &self,
+        path: &'a OsStr,
+        ending: Ending,
+        until: Duration,
+    ) -> impl Iterator<Item = Result<Engine<'a>, String>> {
+        let all = self.0.iter().map(move |unit| Engine::of(unit, path, until));
+        all.filter(move |engine| engine.is_ok() || ending != Ending::NeverStarted)
     }
 }
 
@@ -107,7 +139,7 @@ pub(super) fn lacks_stop_command(unit: &Shown) -> Option<&'static str> {
 }
 
 /// A unit that starts its container from a script is recognised by its `ExecStop=`.
-fn has_container(unit: &Shown) -> bool {
+pub(super) fn has_container(unit: &Shown) -> bool {
     unit.commands("ExecStart").any(|line| container::runs_by(line).is_some())
         || (has_stop_command(unit) && !unit.commands("ExecStart").any(container::stays_inside))
 }
@@ -229,7 +261,10 @@ impl<'a> Engine<'a> {
         if self.targets.is_empty() && (ending == Ending::Clean || (ending == Ending::Failed && is_foreground)) {
             return Ok(());
         }
-        self.presence().into_result()
+        match self.presence() {
+            Presence::Unknown(_) if ending == Ending::NeverStarted => Ok(()),
+            presence => presence.into_result(),
+        }
     }
 
     fn end(&self, ending: Ending) -> Result<(), String> {

@@ -152,9 +152,7 @@ impl Part for Systemd {
         }
         // The permission is that of a start that was cut short, or of a unit that has died. Its notes go with it.
         let guard = self.guard()?;
-        if self.verify_containers_gone(&guard, &family).is_err() {
-            guard.owe(&recorded_containers(&guard).lines());
-        }
+        self.keep_containers_on_record(&guard, &family);
         guard.forbid()
     }
 
@@ -182,12 +180,13 @@ impl Part for Systemd {
         let family = self.guarded()?;
         self.is_loaded(&family.unit)?;
         let guard = self.guard()?;
-        // A start that fails or is cut short may leave a container.
-        guard.permit(&Containers::of(&family).lines())?;
         if family.state() == State::Runs {
-            guard.note_run(&notes(&family, &guard));
+            guard.permit(&self.notes(&family, &guard))?;
             return Ok(());
         }
+        self.keep_containers_on_record(&guard, &family);
+        // A start that fails or is cut short may leave a container.
+        guard.permit(&Containers::of(&family).lines())?;
         let lacking = family.lacking();
         let names: Vec<&str> = lacking.iter().map(|unit| unit.id()).collect();
         let said = self.systemctl(&["start"], &names, None)?;
@@ -197,7 +196,7 @@ impl Part for Systemd {
         let family = self.look()?;
         match family.state() {
             State::Runs | State::Troubled(_) => {
-                guard.note_run(&notes(&family, &guard));
+                guard.note_run(&self.notes(&family, &guard));
                 Ok(())
             }
             State::Stopped => Err(self.why_not_started(&family, &said, None)),
@@ -208,7 +207,7 @@ impl Part for Systemd {
     fn stop(&self, within: Duration) -> Result<(), String> {
         let [orderly, end, last_look] = moments(within);
         let guard = self.guard()?;
-        let has_failed_before = !guard.owed().is_empty();
+        let (has_failed_before, may_have_run) = (!guard.owed().is_empty(), containers_may_have_run(&guard));
         let containers = recorded_containers(&guard);
         guard.owe(&containers.lines());
         // First of all, so that nothing brings it back. What runs is stopped even when this fails.
@@ -229,7 +228,9 @@ impl Part for Systemd {
         }
         let is_forced = state != State::Stopped;
         let ended = self.end_by_force(&names, state, [end, last_look]);
-        let ending = if is_forced || has_failed_before || containers.is_empty() {
+        let ending = if !may_have_run && fails_to_start(&family) {
+            Ending::NeverStarted
+        } else if is_forced || has_failed_before || containers.is_empty() {
             Ending::Killed
         } else {
             self.look_until(Some(last_look)).map_or(Ending::Killed, |family| ending_of(&family))
@@ -242,12 +243,12 @@ impl Part for Systemd {
     fn kill(&self, within: Duration) -> Result<(), String> {
         let moments @ [_, end, _] = moments(within);
         let guard = self.guard()?;
-        let mut containers = recorded_containers(&guard);
+        let (mut containers, may_have_run) = (recorded_containers(&guard), containers_may_have_run(&guard));
         guard.owe(&containers.lines());
         let (groups, noted) = (guard.groups(), guard.notes());
         let forbidden = guard.forbid();
         if groups.is_empty() || !ends(&groups, end) {
-            return self.kill_through_systemd(&guard, containers, moments).and(forbidden);
+            return self.kill_through_systemd(&guard, containers, may_have_run, moments).and(forbidden);
         }
         if containers.is_incomplete()
             && let Ok(family) = self.look_until(Some(halfway_to(end)))
@@ -285,7 +286,7 @@ impl Part for Systemd {
         }
         let crashed = restarts::crashed(&family, &guard, &guard.notes());
         // It would be said again and again otherwise.
-        let is_noted = guard.note_run(&notes(&family, &guard));
+        let is_noted = guard.note_run(&self.notes(&family, &guard));
         match crashed.filter(|_| is_noted) {
             Some(unit) => {
                 let id = unit.id();
@@ -337,6 +338,7 @@ impl Systemd {
         &self,
         guard: &Guard,
         containers: Containers,
+        may_have_run: bool,
         moments: [Duration; 3],
     ) -> Result<(), String> {
         let [orderly, end, last_look] = moments;
@@ -357,13 +359,27 @@ impl Systemd {
             // systemd would wait with a service that it restarts, and a socket has no process.
             let _ = self.systemctl(&STOP_LATER, &names, Some(end));
         }
-        let containers = self.end_containers(guard, &containers, Ending::Killed, end);
+        let ending = if !may_have_run && fails_to_start(&family) { Ending::NeverStarted } else { Ending::Killed };
+        let containers = self.end_containers(guard, &containers, ending, end);
         if state != State::Stopped {
             // Killing the stop command of such a unit would leave its effect in place.
             let until = if family.all().any(Shown::needs_stop_command) { orderly } else { now() };
             state = self.state_until(until, last_look);
         }
         self.end_by_force(&names, state, [end, last_look]).and(containers)
+    }
+
+    /// The notes of a running family.
+    fn notes(&self, family: &Family, guard: &Guard) -> Vec<String> {
+        let containers = Containers::of(family).notes(&guard.notes(), &self.path, now() + ENGINE_TIME);
+        [family.notes(), restarts::failures(family, guard), containers].concat()
+    }
+
+    /// Before the notes of a run are dropped: keeps its containers on record, unless they are gone.
+    fn keep_containers_on_record(&self, guard: &Guard, family: &Family) {
+        if self.verify_containers_gone(guard, family).is_err() {
+            guard.owe(&recorded_containers(guard).lines());
+        }
     }
 
     /// Ends containers through their engine. They stay on record until that has worked.
@@ -379,7 +395,13 @@ impl Systemd {
             containers = containers.and(Containers::of(family));
         }
         let is_owed = !guard.owed().is_empty();
-        let ending = if is_owed { Ending::Killed } else { ending_of(family) };
+        let ending = if !containers_may_have_run(guard) && fails_to_start(family) {
+            Ending::NeverStarted
+        } else if is_owed {
+            Ending::Killed
+        } else {
+            ending_of(family)
+        };
         containers.verify_gone(&self.path, ending, now() + ENGINE_TIME)?;
         if is_owed { guard.settle() } else { Ok(()) }
     }
@@ -587,11 +609,6 @@ fn full_name(name: &str) -> Result<String, String> {
     Ok(full)
 }
 
-/// The notes of a running family.
-fn notes(family: &Family, guard: &Guard) -> Vec<String> {
-    [family.notes(), restarts::failures(family, guard), Containers::of(family).lines()].concat()
-}
-
 /// The containers that may run: those of this run, and those that an earlier stop has failed to end.
 fn recorded_containers(guard: &Guard) -> Containers {
     Containers::parse(&guard.owed()).and(Containers::parse(&guard.notes()))
@@ -605,6 +622,21 @@ fn with_containers_of(family: &Family, recorded: Containers, guard: &Guard) -> C
     let all = recorded.and(Containers::of(family));
     guard.owe(&all.lines());
     all
+}
+
+/// Whether the engine has been seen to work since the last start, or an earlier stop has failed.
+fn containers_may_have_run(guard: &Guard) -> bool {
+    !guard.owed().is_empty() || Containers::engine_may_have_worked(&guard.notes())
+}
+
+/// Whether each unit with a container has failed, or keeps failing, without having been killed.
+fn fails_to_start(family: &Family) -> bool {
+    family.all().filter(|unit| containers::has_container(unit)).all(|unit| {
+        let is_down = matches!(unit.get("ActiveState"), "inactive" | "failed")
+            || unit.get("SubState").starts_with("auto-restart")
+            || !matches!(unit.get("NRestarts"), "" | "0");
+        is_down && matches!(unit.get("Result"), "success" | "exit-code" | "resources")
+    })
 }
 
 /// How a stopped family has ended, according to systemd.
