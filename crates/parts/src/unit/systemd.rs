@@ -74,48 +74,14 @@ impl Systemd {
 
 impl Part for Systemd {
     fn check(&self) -> Result<(), String> {
-        if !self.run.join("systemd/system").is_dir() {
-            let name = &self.name;
-            return Err(format!("systemd does not run this host, so there is no unit {name}: use exec with a script"));
-        }
-        let family = self.look()?;
-        let unit = &family.unit;
-        let id = unit.id();
-        self.is_loaded(unit)?;
-        if unit.is_over_at_once() {
-            return Err(format!(
-                "{id} ends as soon as it has done its work, so it is never seen to run: \
-                 \"systemctl edit {id}\", and add RemainAfterExit=yes to its [Service] section"
-            ));
-        }
-        if unit.get("CanStart") == "no" {
-            return Err(format!("systemd lets nobody start {id} by itself: name the unit that starts it"));
-        }
-        if let Some(service) = family.left_behind() {
-            return Err(format!(
-                "{id} starts {service} and does not stop it: name {service} itself, or \"systemctl edit {service}\", and add PartOf={id} \
-                 to its [Unit] section"
-            ));
-        }
-        if let Some((unit, why)) = family.started_at_boot_by() {
-            // What runs under hastmon goes on.
-            let now = if has_drop_in(unit, &self.guard()?) { "" } else { "--now " };
-            let runtime = if unit.get("UnitFileState") == "enabled-runtime" { "--runtime " } else { "" };
-            let unit = unit.id();
-            return Err(format!(
-                "each boot starts {unit}, so it may run on two hosts ({why}): systemctl disable {runtime}{now}{unit}"
-            ));
-        }
-        let chain = dependencies::boot_chain(&family.all().collect::<Vec<_>>(), &|names| self.show(names, None))?;
-        let Some(BootChain { started, starter, enabled }) = chain else { return Ok(()) };
-        let cure = match enabled {
-            Some(enabled) => format!("systemctl disable {enabled}"),
-            None if unit.get("UnitFileState") == "enabled-runtime" => format!("systemctl disable --runtime {id}"),
-            None => {
-                format!("remove that dependency; \"systemctl list-dependencies --reverse --all {started}\" shows it")
-            }
-        };
-        Err(format!("each boot starts {starter}, and that starts {started}, so it may run on two hosts: {cure}"))
+        self.check_boot_chain(&self.check_unit()?)
+    }
+
+    /// A chain of dependencies is a risk at the next boot, and no reason to refuse a takeover now. The exception is a
+    /// unit that a generator links, such as a PostgreSQL cluster: that is its way of being enabled.
+    fn check_can_start(&self) -> Result<(), String> {
+        let family = self.check_unit()?;
+        if family.unit.get("UnitFileState") == "enabled-runtime" { self.check_boot_chain(&family) } else { Ok(()) }
     }
 
     fn doubt(&self) -> Option<String> {
@@ -334,6 +300,58 @@ impl Part for Systemd {
 }
 
 impl Systemd {
+    /// That the unit can be started and stopped, and is not enabled.
+    fn check_unit(&self) -> Result<Family, String> {
+        if !self.run.join("systemd/system").is_dir() {
+            let name = &self.name;
+            return Err(format!("systemd does not run this host, so there is no unit {name}: use exec with a script"));
+        }
+        let family = self.look()?;
+        let unit = &family.unit;
+        let id = unit.id();
+        self.is_loaded(unit)?;
+        if unit.is_over_at_once() {
+            return Err(format!(
+                "{id} ends as soon as it has done its work, so it is never seen to run: \
+                 \"systemctl edit {id}\", and add RemainAfterExit=yes to its [Service] section"
+            ));
+        }
+        if unit.get("CanStart") == "no" {
+            return Err(format!("systemd lets nobody start {id} by itself: name the unit that starts it"));
+        }
+        if let Some(service) = family.left_behind() {
+            return Err(format!(
+                "{id} starts {service} and does not stop it: name {service} itself, or \"systemctl edit {service}\", and add PartOf={id} \
+                 to its [Unit] section"
+            ));
+        }
+        if let Some((unit, why)) = family.started_at_boot_by() {
+            // What runs under hastmon goes on.
+            let now = if has_drop_in(unit, &self.guard()?) { "" } else { "--now " };
+            let runtime = if unit.get("UnitFileState") == "enabled-runtime" { "--runtime " } else { "" };
+            let unit = unit.id();
+            return Err(format!(
+                "each boot starts {unit}, so it may run on two hosts ({why}): systemctl disable {runtime}{now}{unit}"
+            ));
+        }
+        Ok(family)
+    }
+
+    /// That no boot starts the family through other units.
+    fn check_boot_chain(&self, family: &Family) -> Result<(), String> {
+        let (unit, id) = (&family.unit, family.unit.id());
+        let chain = dependencies::boot_chain(&family.all().collect::<Vec<_>>(), &|names| self.show(names, None))?;
+        let Some(BootChain { started, starter, enabled }) = chain else { return Ok(()) };
+        let cure = match enabled {
+            Some(enabled) => format!("systemctl disable {enabled}"),
+            None if unit.get("UnitFileState") == "enabled-runtime" => format!("systemctl disable --runtime {id}"),
+            None => {
+                format!("remove that dependency; \"systemctl list-dependencies --reverse --all {started}\" shows it")
+            }
+        };
+        Err(format!("each boot starts {starter}, and that starts {started}, so it may run on two hosts: {cure}"))
+    }
+
     fn kill_through_systemd(
         &self,
         guard: &Guard,

@@ -278,6 +278,16 @@ fn a_cluster_of_postgresql_may_be_linked_to_a_service_that_no_boot_starts() {
 }
 
 #[test]
+fn a_unit_that_another_one_starts_at_boot_fails_the_check_and_can_still_be_taken_over() {
+    let script = "case $* in show*' exporter.service') cat $dir/starter ;; show*) cat $dir/shown ;; esac";
+    let programs = Programs::new("systemctl", script);
+    programs.put("shown", &format!("{INACTIVE}UnitFileState=disabled\nWantedBy=exporter.service\n"));
+    programs.put("starter", "Id=exporter.service\nUnitFileState=enabled\nWantedBy=multi-user.target\n");
+    assert!(nginx(&programs).check().unwrap_err().ends_with("systemctl disable exporter.service"));
+    assert_eq!(nginx(&programs).check_can_start(), Ok(()));
+}
+
+#[test]
 fn a_host_without_systemd_is_told() {
     let programs = Programs::new("systemctl", "exit 1");
     let nginx = nginx(&programs);
