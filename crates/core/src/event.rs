@@ -106,6 +106,12 @@ pub enum Event {
     /// Its parts could work again.
     #[error("nothing keeps the resource from running on this node any more")]
     PartsBack,
+    /// A unit of systemd has left the configuration and has stopped, and hastmon has removed its drop-ins.
+    #[error("released unit {unit}: it is no longer in the configuration, and systemctl can start it again")]
+    UnitReleased {
+        /// The full name of the unit.
+        unit: String,
+    },
     /// The script cannot be started any more, so a resource that ran is neither checked nor stopped nor given up.
     #[error(
         "the script cannot be asked: the resource ran when it last answered and is left as it is until it answers; if that takes long \

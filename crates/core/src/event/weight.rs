@@ -102,7 +102,7 @@ impl Event {
             Self::DaemonGone | Self::AwaitsDaemon { .. } | Self::WokeLate { .. } => Level::Warning,
             Self::DaemonStarted { .. } | Self::DaemonStopped | Self::DaemonLeft { .. } | Self::Removed => Level::Info,
             Self::Reloaded { .. } | Self::Reconfigured { .. } | Self::HistoryBack => Level::Info,
-            Self::HardwareWatchdogArmed { .. } | Self::VotesAgain => Level::Info,
+            Self::HardwareWatchdogArmed { .. } | Self::VotesAgain | Self::UnitReleased { .. } => Level::Info,
             Self::StateChanged { .. } | Self::Starting { .. } | Self::StartWaits { .. } | Self::PartsBack => {
                 Level::Info
             }
