@@ -194,7 +194,11 @@ impl Shell {
         self.workers.dismiss_unadopted();
         let mut stopping = false;
         while !ended {
-            self.manager.live(clock::now(), || headline(daemon.resources()));
+            let now = clock::now();
+            if stopping {
+                self.manager.extend_stop(now);
+            }
+            self.manager.live(now, || headline(daemon.resources()));
             self.workers.show_life(&daemon, stopping);
             let input = tokio::select! {
                 _ = signals.terminate.recv() => stop(&mut stopping),

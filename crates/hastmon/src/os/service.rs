@@ -22,6 +22,9 @@ const SIGNS: u32 = 3;
 /// What the daemon does is told that often, when it has changed.
 const STATUS_EVERY: Duration = Duration::from_secs(5);
 
+/// While the daemon stops, the manager is asked again and again to wait this much longer. A daemon that hangs stops asking.
+const STOP_EXTENSION: Duration = Duration::from_secs(60);
+
 /// The service manager, or nobody.
 #[derive(Debug)]
 pub struct Manager {
@@ -86,6 +89,14 @@ impl Manager {
         }
     }
 
+    /// Asks for more time to stop, if a call of [`live`](Self::live) is due; call this first. A clean stop of a database may outlast `TimeoutStopSec=`,
+    /// and the daemon must renew the lease until it is done.
+    pub fn extend_stop(&self, now: Instant) {
+        if self.due().is_some_and(|due| now >= due) {
+            self.tell(&format!("EXTEND_TIMEOUT_USEC={}", STOP_EXTENSION.as_micros()));
+        }
+    }
+
     fn tell(&self, message: &str) {
         // It has no room, or is gone: there will be a next time.
         let _ = self.socket.as_ref().map(|socket| socket.send(message.as_bytes()));
@@ -117,6 +128,18 @@ mod tests {
     fn manager(socket: UnixDatagram) -> Manager {
         let every = Duration::from_secs(1);
         Manager { socket: Some(socket), is_watched: true, every, due: Instant::from_nanos(0), status: String::new() }
+    }
+
+    #[test]
+    fn more_time_to_stop_is_requested_with_each_sign_of_life() {
+        let (ours, theirs) = UnixDatagram::pair().unwrap();
+        let (mut manager, now) = (manager(theirs), Instant::from_nanos(0));
+        for _ in 0..2 {
+            manager.extend_stop(now);
+            manager.live(now, String::new);
+        }
+        manager.ready();
+        assert_eq!([(); 3].map(|()| heard(&ours)), ["EXTEND_TIMEOUT_USEC=60000000", "WATCHDOG=1", "READY=1"]);
     }
 
     fn heard(socket: &UnixDatagram) -> String {
