@@ -2,8 +2,11 @@
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
+use std::os::unix::process::CommandExt as _;
+use std::process::Command;
 
-use crate::support::lab::Lab;
+use crate::support::command::run;
+use crate::support::lab::{Lab, hastmon, hastmonctl};
 use crate::support::plan::Plan;
 use crate::support::time::wait_for;
 
@@ -77,4 +80,39 @@ fn a_monitor_that_times_out_is_followed_by_stop_then_start() {
     before(&lab, "a", "monitor", "rm $at.monitor $at.runs; sleep 60");
     wait_for("it is started again", || calls(&lab, "a").iter().filter(|call| *call == "start").count() > 1);
     assert!(calls(&lab, "a")[1].starts_with("stop"), "{:?}", calls(&lab, "a"));
+}
+
+#[test]
+fn check_warns_when_agents_together_need_more_than_an_explicit_stop_timeout() {
+    let Some(lab) = Plan::new(&["a"]).lease().hosts() else { return };
+    let agent = lab.dir().join("agent");
+    fs::write(&agent, AGENT).unwrap();
+    fs::set_permissions(&agent, fs::Permissions::from_mode(0o755)).unwrap();
+    let check = |line: &str| {
+        lab.write_config(&format!("node a 127.0.0.1\nresource res {{\nocf test:db\nocf test:db dir=/x\n{line}\n}}\n"));
+        let mut command = lab.hosts().command("a", "unshare");
+        command.args(["--mount", "sh", "-c", WITH_AGENT]).arg(&agent).arg(hastmonctl());
+        run(command.args(["check", "-n", "a", "-c"]).arg(lab.config())).stdout
+    };
+    assert!(check("stop_timeout 10").contains("it advises 120s for its stop"));
+    assert!(check("stop_timeout 150").contains("together advise 240s"));
+    let by_default = check("");
+    assert!(by_default.contains("validate-all") && !by_default.contains("advise"), "{by_default}");
+}
+
+#[test]
+fn a_part_that_hangs_is_ended_although_agents_set_their_own_limits() {
+    let dir = tempfile::tempdir().unwrap();
+    let script = dir.path().join("script");
+    fs::write(&script, "#!/bin/sh\nsleep 600\n").unwrap();
+    fs::set_permissions(&script, fs::Permissions::from_mode(0o755)).unwrap();
+    let mut command = Command::new(hastmon());
+    command.arg0("hastmon parts").args(["stop", "res"]).process_group(0).envs([
+        ("HASTMON_PARTS", format!(r#"[{{"Exec":"{}"}}]"#, script.display()).as_str()),
+        ("HASTMON_STOP_OPTIONS", r#"{"defaults":{"least_for_agent":{"secs":1,"nanos":0}}}"#),
+        ("HASTMON_TIMEOUT", "1"),
+    ]);
+    // This returns only when the script has closed the output, too.
+    let output = run(&mut command);
+    assert!(output.code != 0 && output.stdout.contains("have not stopped within"), "{output:?}");
 }

@@ -80,7 +80,7 @@ fn text_of(wanted: &Setup, secret: &str) -> Zeroizing<String> {
     if let Some(fence) = &wanted.fence {
         let _ = writeln!(text, "fence   {}", config::word(fence));
     }
-    let usual = if wanted.exec.is_some() { "1 s" } else { "1 minute" };
+    let usual = if wanted.exec.is_some() && parts(wanted).len() == 1 { "1 s" } else { "1 minute" };
     let _ = writeln!(text, "# stop_timeout 5s    # how long the service may take to stop; without this line {usual}");
     let (comment, parts) = match parts(wanted) {
         // A newline in the name would end the comment. Outside of a comment such a name is refused.
