@@ -53,6 +53,7 @@ fn judge(entries: &[Entry<ResourceStatus>]) -> (Verdict, String) {
     }
     let view::Summary { counts, mut troubles } = view::summarize(entries.iter());
     troubles.extend(entries.iter().filter_map(off_and_unheard));
+    troubles.extend(entries.iter().filter_map(down_without_reason));
     let verdict = match troubles.iter().map(|(is_grave, _)| *is_grave).max() {
         None => Verdict::Ok,
         Some(false) => Verdict::Warning,
@@ -67,6 +68,13 @@ fn off_and_unheard(entry: &Entry<ResourceStatus>) -> Option<(bool, String)> {
     let has_lease = status.detail.as_ref().is_some_and(|detail| detail.voters > 0);
     let name = &entry.resource;
     Some((has_lease, format!("{name}: role init here, and no primary is heard (hastmonctl explain {name})")))
+}
+
+/// A daemon of an earlier release leaves out a trouble that it cannot encode, and all that follow it.
+fn down_without_reason(entry: &Entry<ResourceStatus>) -> Option<(bool, String)> {
+    let status = entry.outcome.as_ref().ok().filter(|status| status.role != Role::Init && !view::runs(status))?;
+    status.detail.as_ref().filter(|detail| detail.voters > 0 && detail.troubles.is_empty())?;
+    Some((true, format!("{}: not known to run, and the daemon's reply gives no reason", entry.resource)))
 }
 
 #[cfg(test)]
@@ -95,6 +103,14 @@ mod tests {
         let mut entry = entry("web", State::Run, Some("a"), &[]);
         entry.outcome.as_mut().unwrap().detail = None;
         assert_eq!(line(Ok(&[entry])).1, 3);
+    }
+
+    #[test]
+    fn a_resource_that_does_not_run_is_critical_even_if_the_reply_has_lost_its_troubles() {
+        let mut entry = entry("web", State::Stopped, None, &[]);
+        let status = entry.outcome.as_mut().unwrap();
+        (status.role, status.detail.as_mut().unwrap().voters) = (Role::Primary, 1);
+        assert_eq!(line(Ok(&[entry])).1, 2);
     }
 
     #[test]
