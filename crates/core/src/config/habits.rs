@@ -102,7 +102,7 @@ fn habit(words: &[&str], at: usize) -> Option<&'static str> {
         _ => begins_comment(word),
     };
     // A `;` that touches a secret without quotes may belong to it.
-    if faulty.ends_with(';') && is_last && at > 0 && (faulty == ";" || !words.contains(&"secret")) {
+    if is_last && (faulty == ";" || (faulty.ends_with(';') && at > 0 && !words.contains(&"secret"))) {
         return Some(SEMICOLON);
     }
     if words.iter().take(at + 1).enumerate().any(is_comment) {

@@ -35,6 +35,9 @@ fn ignored_and_misread_text_is_accepted_with_one_warning() {
         ("", "exec /x\nfriends 192.0.2.9 unit nginx", "read as the name of a host"),
         ("", "exec /x\non a { friends 192.0.2.9\nunit nginx }", "read as the name of a host"),
         ("friends 192.0.2.9\nwitnes w 192.0.2.3", "exec /x", "the parameter `witness`"),
+        ("", "filesystem /dev/x /srv weight 10", "read as a value"),
+        ("", "process /x stop_timeout 2", "read as a value"),
+        ("# slow\rlease 9", "exec /x", "carriage return"),
         ("on B { statedir /b }", "exec /x", "no node is called `B`"),
         ("on a.example { statedir /a }", "exec /x", "ignored on this host"),
         ("", "exec /x\non a.example { weight 1 }", "ignored on this host"),
@@ -59,6 +62,7 @@ fn ordinary_comments_and_defaults_get_no_warning() {
         ("", "process /x -f # foreground\nprocess /y \"a#b\" \"//\" #comment"),
         ("friends witness x\n  nodeA nodeB \"unit\" y", "exec /x"),
         ("attempts 2\non b.example { statedir /b }", "exec /x attempts 3"),
+        ("", "process /bin/podman exec web timeout 5"),
         ("fence_delay 9", "exec /x on b { fence /off }"),
     ] {
         assert_eq!(on_a(&file(top, inside)).1, "");
@@ -76,6 +80,7 @@ fn an_error_names_the_habit_from_another_format() {
         ("address 192.0.2.10/24 // the address", "comments begin with #"),
         ("attempts 5;", "nginx"),
         ("unit nginx;", "nginx"),
+        ("on a { weight 1 };", "nginx"),
         ("attempts = 5", "ini file"),
         ("[web]", "ini file"),
         ("attempts: 5", "YAML"),

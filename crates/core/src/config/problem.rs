@@ -70,6 +70,12 @@ pub(super) enum Problem<'a> {
     SlashesInPart,
     #[error("`{}` is read as the name of a host, because it continues the list after `{list}`", clip(.word))]
     ReadAsHost { word: &'a str, list: &'static str, like: &'static Parameter },
+    #[error("`{0}` is read as a value of this part, which takes the whole line")]
+    #[strum(message = "write a setting on a line of its own; if it is meant as a value, put it into quotes")]
+    ReadAsValue(&'static str),
+    #[error("this carriage return does not end the comment, so the text after it is ignored")]
+    #[strum(message = "the file mixes line ends: save it with LF or CR LF throughout")]
+    ReturnInComment,
     #[error("the colon is read as a part of this name")]
     #[strum(message = "no colon follows a name, as it does in YAML; if it belongs to the name, put that into quotes")]
     ColonInName,
@@ -337,6 +343,8 @@ impl Problem<'_> {
             | Self::CutByComment
             | Self::SlashesInPart
             | Self::ReadAsHost { .. }
+            | Self::ReadAsValue(_)
+            | Self::ReturnInComment
             | Self::ColonInName
             | Self::SectionOfNobody { .. }
             | Self::SectionOfOtherName { .. }

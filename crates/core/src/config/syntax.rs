@@ -110,6 +110,7 @@ fn parse_with(files: &Joined, problems: &mut Problems, later_keywords_are_hosts:
         later_keywords_are_hosts,
     };
     parser.run();
+    parser.warn_of_returns();
     parser.top
 }
 

@@ -44,6 +44,35 @@ impl<'t> Parser<'t, '_> {
         }
     }
 
+    /// Warns of words in a part that look like a comment or like a setting of the resource. `words`: where each stands.
+    pub(super) fn warn_of_values(&mut self, part: &Parameter, words: &[Range<usize>]) {
+        for (at, span) in words.iter().enumerate().skip(1) {
+            let word = self.text.get(span.clone()).unwrap_or_default();
+            // `exec` and `timeout` are common arguments of programs.
+            let may_be_setting = at + 1 < words.len() && (part.name != Name::Process || word.contains('_'));
+            if word == "//" {
+                return self.problems.report(span.clone(), &Problem::SlashesInPart);
+            }
+            if let Some(setting) = params::find(word).filter(|found| may_be_setting && found.is_allowed(self.place())) {
+                return self.problems.report(span.clone(), &Problem::ReadAsValue(setting.word));
+            }
+        }
+    }
+
+    /// Warns of text after a lone carriage return in a comment. Many editors show it as a new line.
+    pub(super) fn warn_of_returns(&mut self) {
+        let mut start = 0;
+        for line in self.text.split('\n') {
+            let comment = line.find('#').and_then(|hash| Some((hash, line.get(hash..)?.trim_end().find('\r')?)));
+            if let Some(at) = comment.map(|(hash, offset)| start + hash + offset) {
+                // The ignored text may hold a secret.
+                self.problems.hide_line(at + 1);
+                self.problems.report(at..at + 1, &Problem::ReturnInComment);
+            }
+            start += line.len() + 1;
+        }
+    }
+
     /// Warns of `node a: ADDRESS` and `resource web: {`.
     pub(super) fn warn_of_colon(&mut self, name: &Token) {
         if name.kind == Lexeme::Word && raw(self.text, name).ends_with(':') {

@@ -48,9 +48,7 @@ impl Parser<'_, '_> {
                 if part.has_secrets() {
                     self.problems.hide_line(keyword.span.start);
                 }
-                if let Some(slashes) = spans.iter().find(|span| self.text.get((*span).clone()) == Some("//")) {
-                    self.problems.report(slashes.clone(), &Problem::SlashesInPart);
-                }
+                self.warn_of_values(parameter, &spans);
                 let value = spans.first().cloned().unwrap_or_default();
                 self.current().parts.push(PartLine { part, keyword: keyword.span.clone(), value });
             }
