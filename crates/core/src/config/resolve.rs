@@ -325,8 +325,11 @@ fn resource(section: &Section, layers: &Layers<'_>, file: &Section, cluster: Opt
     let written = [Name::StopTimeout, Name::KillTimeout].map(|name| layers.get(name, Value::try_as_duration));
     let (stop_timeout, kill_timeout, stop_defaults) = stop_times::resolve(&exec, written.into(), heartbeat_interval);
     let last_budget = kill_timeout.or(stop_defaults.kill).unwrap_or(stop_timeout);
-    // A file without `node` lines keeps complaint_count x heartbeat_interval, however many witnesses it has.
-    let witnesses = if file.has_lines { watchers(section, file) } else { 1 };
+    // A file without `node` lines keeps complaint_count x heartbeat_interval, unless complaints expire before one witness can send that many.
+    // Such a file was written for 0.3, where the complaints of several witnesses added up.
+    let complaint_interval = layers.duration(Name::ComplaintInterval, DEFAULT_COMPLAINT_INTERVAL);
+    let needs_several = heartbeat_interval.saturating_mul(complaint_count) > complaint_interval;
+    let witnesses = if file.has_lines || needs_several { watchers(section, file) } else { 1 };
     let lease = default_lease(heartbeat_interval, complaint_count, witnesses, last_budget);
     // A `stop` that needs its time makes the lease longer, instead of an error.
     let lease = if file.has_lines { lease.max(last_budget) } else { lease };
@@ -351,7 +354,7 @@ fn resource(section: &Section, layers: &Layers<'_>, file: &Section, cluster: Opt
         attempts: layers.count(Name::Attempts, DEFAULT_ATTEMPTS),
         heartbeat_interval,
         complaint_count,
-        complaint_interval: layers.duration(Name::ComplaintInterval, DEFAULT_COMPLAINT_INTERVAL),
+        complaint_interval,
         lease: layers.duration(Name::Lease, lease),
         role_on_start: match &part {
             Some(part) => part.role(layers.on_node().role(), layers.role(), layers.switch(Name::Failback, false)),

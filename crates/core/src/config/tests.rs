@@ -152,7 +152,7 @@ fn lease_and_stop_timeout_follow_the_heartbeat() {
 }
 
 #[test]
-fn only_a_file_with_node_lines_divides_the_default_lease_among_its_witnesses() {
+fn node_lines_divide_the_default_lease_among_the_witnesses_and_sections_do_not() {
     let lease = |text: &str| {
         let text = format!("heartbeat_interval 1\ncomplaint_count 12\n{text}");
         config_of(&text, "a").resources[0].lease.as_secs()
@@ -162,6 +162,19 @@ fn only_a_file_with_node_lines_divides_the_default_lease_among_its_witnesses() {
     let lines = "node a 192.0.2.1\nnode b 192.0.2.2\nwitness w 192.0.2.3\nwitness x 192.0.2.4";
     assert_eq!(lease(&format!("{lines}\nresource r {{ exec /x }}")), 6);
     assert_eq!(lease(&format!("{lines}\nresource r {{ exec /x stop_timeout 8 }}")), 8);
+}
+
+#[test]
+fn a_file_that_needs_the_complaints_of_several_witnesses_divides_the_default_lease() {
+    let lease = |count: u32| {
+        let witnesses = "on c { remote a b }\n on d { remote a b }\n on e { remote a b }";
+        let text = format!(
+            "complaint_count {count}\nresource r {{ exec /x on a {{ remote b }} on b {{ remote a }}\n{witnesses} }}"
+        );
+        load(&text, &node("a")).config.unwrap().resources[0].lease.as_secs()
+    };
+    // One witness complains six times within the default complaint_interval.
+    assert_eq!([6, 10, 30].map(lease), [60, 30, 100]);
 }
 
 #[test]
