@@ -107,12 +107,12 @@ pub fn main() -> ExitCode {
     }
     let options = StopOptions::from_environment();
     match named_with(&parts, &std::env::var(NODE).unwrap_or_default(), &words, options) {
-        Ok(parts) => {
+        Ok(named) => {
             let role = words.last().map(String::as_str).filter(|_| event == ROLE);
-            ExitCode::from(act(&event, &parts, role, limit * SHARE / 100, options))
+            ExitCode::from(act(&event, (&parts, &named), role, limit * SHARE / 100, options))
         }
         Err(why) => {
-            println!("{why}");
+            println!("{}", without_secrets(&parts, &why));
             ExitCode::from(CANNOT_TELL)
         }
     }
@@ -209,7 +209,11 @@ fn faults_by(parts: &[Part], named: &[Named], check: fn(&dyn hastmon_parts::Part
             _ if may_go => check(&*named.part).err().map(|why| (why, true)),
             _ => check(&*named.part).err().map(|why| without_those_before(part, &*named.part, before, why)),
         };
-        found.extend(fault.map(|(why, may_go)| Fault { part: named.name.clone(), why, may_go }));
+        found.extend(fault.map(|(why, may_go)| Fault {
+            part: named.name.clone(),
+            why: part.without_secrets(&why),
+            may_go,
+        }));
         // A script or an agent may bring what those behind it need: a volume group, a replicated disk.
         may_come |= matches!(part, Part::Exec(_) | Part::Ocf { .. });
     }
@@ -274,8 +278,23 @@ fn mount_point_around<'p>(part: &'p Part, path: &str) -> Option<&'p str> {
     }
 }
 
+/// Masks the passwords of all parts in a message, since mount(8) and agents repeat their arguments in errors. The name of a part at its start is
+/// masked already, and stays as it is so that the worker recognizes it.
+pub(crate) fn without_secrets(parts: &[Part], message: &str) -> String {
+    let name = parts.iter().map(Part::to_string).find(|name| message.starts_with(name)).unwrap_or_default();
+    let rest = message.strip_prefix(&name).unwrap_or(message).to_string();
+    name + &parts.iter().fold(rest, |rest, part| part.without_secrets(&rest))
+}
+
 /// Exit codes are those of scripts. `role`: the new one, when that is the event.
-fn act(event: &str, parts: &[Named], role: Option<&str>, within: Duration, options: StopOptions) -> u8 {
+fn act(
+    event: &str,
+    (written, parts): (&[Part], &[Named]),
+    role: Option<&str>,
+    within: Duration,
+    options: StopOptions,
+) -> u8 {
+    let print = |line: &String| println!("{}", without_secrets(written, line));
     let failed: Vec<String> = if event == Hook::Start.name() {
         sequence::start(parts, within).err().into_iter().collect()
     } else if event == Hook::Stop.name() {
@@ -284,7 +303,7 @@ fn act(event: &str, parts: &[Named], role: Option<&str>, within: Duration, optio
         sequence::kill(parts, within).err().unwrap_or_default()
     } else if event == Hook::Status.name() {
         let (state, told) = sequence::status(parts);
-        told.iter().for_each(|line| println!("{line}"));
+        told.iter().for_each(print);
         return match state {
             State::Runs | State::Troubled(_) => 0,
             State::Stopped => 1,
@@ -302,7 +321,7 @@ fn act(event: &str, parts: &[Named], role: Option<&str>, within: Duration, optio
         let charged = parts.iter().filter_map(|named| named.tell(charge(&*named.part)).err());
         charged.chain(parts.iter().filter_map(|named| named.tell(named.part.tell(event)).err())).collect()
     };
-    failed.iter().for_each(|line| println!("{line}"));
+    failed.iter().for_each(print);
     u8::from(!failed.is_empty())
 }
 

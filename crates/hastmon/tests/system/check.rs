@@ -2,13 +2,14 @@
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
+use std::os::unix::process::CommandExt as _;
 use std::path::PathBuf;
 use std::process::Command;
 
 use tempfile::TempDir;
 
 use crate::support::command::{Output, run};
-use crate::support::lab::hastmonctl;
+use crate::support::lab::{hastmon, hastmonctl};
 use crate::support::plan::Plan;
 use crate::support::time::wait_for;
 
@@ -177,6 +178,81 @@ fn a_state_directory_that_forgets_or_cannot_be_made_is_found_before_the_start() 
         "{new:?}"
     );
     files.finds(&statedir("/nonexistent/hastmon"), CONFIG, "the directory in which it is to be does not exist");
+}
+
+#[test]
+fn what_the_daemon_refuses_at_its_start_is_an_error() {
+    let files = Files::new();
+    let dir = files.0.path().to_str().unwrap();
+    for name in ["shared", "locked", "locked/lock"] {
+        fs::create_dir(format!("{dir}/{name}")).unwrap();
+        let mode = if name == "shared" { 0o770 } else { 0o700 };
+        fs::set_permissions(format!("{dir}/{name}"), fs::Permissions::from_mode(mode)).unwrap();
+    }
+    std::os::unix::fs::symlink("gone", format!("{dir}/link")).unwrap();
+    for (settings, error) in [
+        ("statedir @/shared", "may be changed by its group"),
+        ("statedir @/locked", "is not the lock of a state directory"),
+        ("statedir @/link", "is a link to a directory that does not exist"),
+        ("on a { control @/gone/ctl }", "gone does not exist"),
+        ("on a { control @/web.sh }", "exists and is not a socket"),
+        ("on a { control @/web.sh/ctl }", "Not a directory"),
+        ("listen tcp6://[fe80::1]", "error: listen "),
+    ] {
+        files.finds(&files.config(&settings.replace('@', dir), USUAL), CONFIG, error);
+    }
+    files.finds(&format!("control {dir}/ctl\nnode a 198.51.100.1\nnotify {dir}/gone"), CONFIG, "error: notify ");
+    let inside = format!("on a {{ statedir {dir}/new control {dir}/new/ctl }}");
+    files.finds(&files.config(&inside, USUAL), 0, "\n0 errors");
+}
+
+#[test]
+fn no_message_about_a_file_system_shows_its_password() {
+    let files = Files::new();
+    let dir = files.0.path().display();
+    let text = format!(
+        "control {dir}/ctl\nnode a 198.51.100.1\nresource web {{\nfilesystem {dir}/gone,password=hunter2 {dir} ext4 pass=hunter3\n}}"
+    );
+    for command in ["dump", "check"] {
+        let output = files.ctl(command, text.as_bytes());
+        assert!(output.stdout.contains("password=********") && !format!("{output:?}").contains("hunter"), "{output:?}");
+    }
+    // The process that starts the parts prints what the daemon logs.
+    let parts = format!(r#"[{{"Filesystem":{{"device":"{dir}/gone,password=hunter2","directory":"{dir}"}}}}]"#);
+    let mut start = Command::new(hastmon());
+    let output = run(start.arg0("hastmon parts").env(hastmon_parts::VARIABLE, parts).args(["start", "masked"]));
+    assert!(output.code == 1 && output.stdout.contains("gone,password=********"), "{output:?}");
+    assert!(!format!("{output:?}").contains("hunter"), "{output:?}");
+}
+
+#[test]
+fn metrics_that_cannot_be_served_get_a_warning() {
+    let files = Files::new();
+    let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    for address in ["198.51.100.77".to_string(), "8458".to_string(), taken.local_addr().unwrap().to_string()] {
+        files.finds(&files.config(&format!("metrics {address}"), USUAL), 0, "so there will be no metrics");
+    }
+}
+
+/// It compares processor time, which a busy machine does not stretch, and leaves linear growth a factor of 2.5.
+#[test]
+fn eight_times_as_many_resources_do_not_cost_sixty_four_times_as_much() {
+    let files = Files::new();
+    let cost = |count: usize| {
+        let [a, b, w] = USUAL;
+        let resource = |number| {
+            format!("resource r{number} {{\nexec /bin/true\non a {{ {a} }}\non b {{ {b} }}\non w {{ {w} }}\n}}\n")
+        };
+        let path = files.0.path().join("many.conf");
+        let control = format!("control {}/ctl\n", files.0.path().display());
+        fs::write(&path, (0..count).map(resource).chain([control]).collect::<String>()).unwrap();
+        let script = "TIMEFORMAT='%U %S'; time \"$0\" check -n a -c \"$1\" | grep -c '^r[0-9]*:'";
+        let output = run(Command::new("bash").env("LC_ALL", "C").args(["-c", script]).arg(hastmonctl()).arg(path));
+        assert_eq!(output.stdout.trim(), count.to_string(), "{output:?}");
+        output.stderr.split_whitespace().map(|seconds| seconds.parse::<f64>().unwrap()).sum::<f64>()
+    };
+    let (few, many) = (cost(500), cost(4000));
+    assert!(many < 20.0 * few, "{few} s and {many} s");
 }
 
 #[test]

@@ -113,7 +113,7 @@ mod tests {
     fn a_state_directory_that_everybody_may_change_is_named_with_the_remedy() {
         let dir = tempfile::tempdir().unwrap();
         fs::set_permissions(dir.path(), fs::Permissions::from_mode(0o777)).unwrap();
-        let mut found = Findings { errors: Vec::new(), warnings: Vec::new() };
+        let mut found = Findings::default();
         look_at_statedir(dir.path(), &mut found);
         let remedy = format!(": chmod 700 {}", dir.path().display());
         assert!(found.errors.iter().any(|error| error.ends_with(&remedy)), "{:?}", found.errors);

@@ -1,5 +1,6 @@
 //! `hastmonctl check`: the configuration and all that it names on this node, and what follows from it. Looks, and changes nothing.
 
+mod control;
 mod files;
 mod hardware;
 mod network;
@@ -8,7 +9,7 @@ mod parts;
 pub(crate) mod reload;
 mod services;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 use std::fmt::Write as _;
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
@@ -26,6 +27,7 @@ use serde_json::{Value, json};
 use self::network::Names;
 use crate::config_file::{LoadError, Source};
 use crate::ctl::client;
+use crate::script::file::why_it_cannot_start;
 
 /// The version of what `check --json` prints.
 const SCHEMA: u32 = 1;
@@ -37,21 +39,17 @@ const OTHERS_MAY_WRITE: u32 = 0o002;
 struct Findings {
     errors: Vec<String>,
     warnings: Vec<String>,
+    /// The texts of both lists, to find a repetition without a search.
+    seen: HashSet<String>,
 }
 
 impl Findings {
     fn error(&mut self, text: String) {
-        add(&mut self.errors, text);
+        self.errors.extend(self.seen.insert(text.clone()).then_some(text));
     }
 
     fn warning(&mut self, text: String) {
-        add(&mut self.warnings, text);
-    }
-}
-
-fn add(list: &mut Vec<String>, text: String) {
-    if !list.contains(&text) {
-        list.push(text);
+        self.warnings.extend(self.seen.insert(text.clone()).then_some(text));
     }
 }
 
@@ -92,7 +90,7 @@ pub(crate) fn check(source: &Source, control: Option<&Path>, run: bool) -> Resul
     let mut checked = Checked {
         file: source.path().to_path_buf(),
         node: config.node.clone(),
-        found: Findings { errors: Vec::new(), warnings },
+        found: Findings { warnings, ..Findings::default() },
         max_hooks: config.max_hooks,
         ..Checked::default()
     };
@@ -121,6 +119,10 @@ pub(crate) fn check(source: &Source, control: Option<&Path>, run: bool) -> Resul
     if let Some(device) = &config.hardware_watchdog {
         checked.reset_after = hardware::look(device, checked.hardware_watchdog.take(), &mut checked.found);
     }
+    if !checked.daemon && control.is_none() {
+        control::look(&config.control, &config.statedir, &mut checked.found);
+    }
+    checked.look_at_notify(&config);
     network::look_at_listen(&config, &mut names, checked.daemon, &mut checked.found);
     Ok((config, checked))
 }
@@ -166,6 +168,16 @@ impl Checked {
         }
     }
 
+    /// The daemon's own `notify` script, where no resource has had it checked.
+    fn look_at_notify(&mut self, config: &Config) {
+        let is_checked = config.resources.iter().any(|resource| resource.notify == config.notify);
+        if let Some(path) = config.notify.as_ref().filter(|_| !is_checked)
+            && let Some(why) = why_it_cannot_start(Path::new(path))
+        {
+            self.found.error(format!("notify {path}: {why}"));
+        }
+    }
+
     fn run_status(&mut self, resource: &Resource, node: &str, places: &Places) {
         let path = resource.exec.scripts().next().and_then(|path| places.path(&resource.name, "exec", path));
         let place = format!("{}{}: {} status", prefix(path), resource.name, resource.exec);
@@ -183,7 +195,7 @@ impl Checked {
     fn nodes(&mut self, source: &Source, config: &Config, names: &mut Names) -> Nodes {
         let mut read: BTreeMap<&str, Option<Config>> = BTreeMap::new();
         let mut nodes = Nodes::new();
-        for resource in &config.resources {
+        for (at, resource) in config.resources.iter().enumerate() {
             let (all, acquainted) = nodes.entry(resource.name.clone()).or_default();
             for name in &resource.nodes {
                 let there = read.entry(name).or_insert_with(|| {
@@ -193,7 +205,9 @@ impl Checked {
                         .ok()
                         .map(|(config, _)| config)
                 });
-                let found = there.as_ref().and_then(|there| Some((there, there.resource(&resource.name)?)));
+                // A file without errors has the same resources in the same order on every node.
+                let found = there.as_ref().and_then(|there| Some((there, there.resources.get(at)?)));
+                let found = found.filter(|(_, found)| found.name == resource.name);
                 acquainted.extend(found.map(|(there, found)| names.acquainted(name, there, found, &mut self.found)));
                 let (role_on_start, heartbeat_interval) = found
                     .map_or((Role::Init, resource.heartbeat_interval), |(_, found)| {
@@ -213,6 +227,7 @@ impl Checked {
         if let Some(config) = next {
             reload::look(&self.file.display().to_string(), config, &entries, &mut self.found);
         }
+        let consequences: BTreeMap<_, _> = self.resources.iter().map(|(name, found)| (name, found)).collect();
         for entry in entries {
             let Some(detail) = entry.outcome.ok().and_then(|status| status.detail) else { continue };
             if let Some((node, paused)) = &detail.pause {
@@ -221,7 +236,7 @@ impl Checked {
                     "{name}: paused by {by} on {node}: nothing is taken over when a node fails; hastmonctl resume {name} ends it"
                 ));
             }
-            if let Some((name, found)) = self.resources.iter().find(|(name, _)| *name == entry.resource) {
+            if let Some((&name, &found)) = consequences.get_key_value(&entry.resource) {
                 self.progress.insert(name.clone(), nodes::progress(&found.nodes, &detail));
                 if let Some(why) = nodes::why_not_reload(&found.nodes, &detail) {
                     self.found.error(format!("{name}: {why}"));

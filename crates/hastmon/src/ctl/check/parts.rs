@@ -54,7 +54,8 @@ fn look_at_advice(resource: &Resource, named: &[Named], places: &Places, found: 
     let (name, mut stops) = (&resource.name, Duration::ZERO);
     for named in named {
         let about = format!("{}{name}: {}", prefix(places.part(name, &named.name)), named.name);
-        if let Some(why) = named.part.doubt() {
+        if let (Some(why), Program::Parts(parts)) = (named.part.doubt(), &resource.exec) {
+            let why = parts::without_secrets(parts, &why);
             found.warning(format!("{about}: {why}"));
         }
         for (event, advised) in named.part.advised_limits() {
