@@ -138,6 +138,7 @@ pub(crate) fn named(parts: &[Part], node: &str, words: &[String]) -> Result<Vec<
 fn named_with(parts: &[Part], node: &str, words: &[String], options: StopOptions) -> Result<Vec<Named>, String> {
     let resource = words.first().cloned().unwrap_or_default();
     let (mut programs, mut agents) = (0, 0);
+    let mut mount_points = Vec::new();
     let mut part = |part: &Part| -> Result<Box<dyn hastmon_parts::Part>, String> {
         Ok(match part.clone() {
             Part::Address { address, prefix, interface } => {
@@ -145,7 +146,9 @@ fn named_with(parts: &[Part], node: &str, words: &[String], options: StopOptions
             }
             Part::Filesystem { device, directory, kind, options } => {
                 let directory = PathBuf::from(directory);
-                Box::new(Filesystem::new(device, directory, kind, options))
+                let earlier = mount_points.clone();
+                mount_points.push(directory.clone());
+                Box::new(Filesystem::new(device, directory, kind, options).in_resource(node, earlier))
             }
             Part::Unit(name) => Box::new(hastmon_parts::unit::new(name, resource.clone())),
             Part::Ocf { agent, parameters } => {
