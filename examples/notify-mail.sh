@@ -1,11 +1,11 @@
 #!/bin/sh
-# For `notify` in hastmon.conf: sends a mail for each event. Needs sendmail(8), which every mail server brings along, or a
-# small sender such as msmtp or dma.
+# A `notify` script for hastmon.conf that sends one mail per event. It needs sendmail(8), from a mail server or from a
+# small client such as msmtp or dma.
 #
 #     notify /usr/local/libexec/hastmon/notify-mail.sh
 #
-# hastmon writes the event to standard input as one line of JSON, and has its words in the environment. One call at a
-# time, ended after 30 s; what it writes to standard error goes to the log of hastmon when it fails.
+# hastmon passes the event on standard input as one line of JSON, and the log message in HASTMON_TEXT. It runs one call at
+# a time and terminates a call after 30 s. If the script fails, the last line of its standard error is logged.
 
 to=root
 from="hastmon@$(hostname)"

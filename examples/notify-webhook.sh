@@ -1,10 +1,10 @@
 #!/bin/sh
-# For `notify` in hastmon.conf: posts each event as it is, a JSON object, to a web server. Needs curl.
+# A `notify` script for hastmon.conf that posts each event to a web server as a JSON object. It needs curl.
 #
 #     notify /usr/local/libexec/hastmon/notify-webhook.sh
 #
-# The address usually has a secret in it: it stands in a file that root alone can read, and not on the command line of curl,
-# which everybody sees in ps(1).
+# The URL usually contains a secret. Keep it in a file that only root can read. The script does not pass it on the command
+# line of curl, which every user can see with ps(1).
 
 url=$(cat /usr/local/etc/hastmon-webhook.url) || exit 78
 {

@@ -1,4 +1,4 @@
-# promtool test rules hastmon-rules-test.yml: that the alerts come when they should, and not before.
+# Tests that the alerts fire when they should, and no earlier. Run: promtool test rules hastmon-rules-test.yml
 
 rule_files:
   - hastmon-rules.yml
@@ -17,7 +17,7 @@ tests:
         values: "0x21 1x59"
       - series: 'hastmon_state{instance="b",resource="web",state="run"}'
         values: "0x21 1x59"
-      # A watchdog shows the state of the whole.
+      # A witness reports the state of the resource for the whole cluster.
       - series: 'hastmon_role{instance="w",resource="web",role="primary"}'
         values: "0x80"
       - series: 'hastmon_state{instance="w",resource="web",state="run"}'
@@ -58,7 +58,7 @@ tests:
         values: "3x80"
       - series: 'hastmon_votes_reachable{instance="a",resource="web"}'
         values: "2x60 1x20"
-      # In the role init nothing is reached, and nothing is wrong.
+      # A node in the role init reaches no voters, which is not a fault.
       - series: 'hastmon_voters{instance="b",resource="web"}'
         values: "3x80"
       - series: 'hastmon_votes_reachable{instance="b",resource="web"}'

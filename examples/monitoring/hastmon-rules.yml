@@ -1,5 +1,5 @@
-# Alerts for hastmon. "page" is for somebody at night, "ticket" for the morning. Check changes with: promtool check rules FILE
-# One Prometheus must collect from all nodes of a resource for the first three.
+# Prometheus alerts for hastmon. Severity "page" needs action at once; "ticket" can wait. Check changes with: promtool check rules FILE
+# The first three alerts require one Prometheus server to scrape all nodes of a resource.
 
 groups:
   - name: hastmon

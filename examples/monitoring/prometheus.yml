@@ -1,9 +1,9 @@
-# Has Prometheus collect from three nodes. In hastmon.conf each node needs an address that Prometheus can reach:
+# Scrapes three hastmon nodes. In hastmon.conf, give each node a metrics address that Prometheus can reach:
 #
 #     on nodeA { metrics 192.0.2.1:9458 }
 #
-# Anybody who reaches that address may read the numbers; there is no password. Without an address of the network
-# (metrics 9458) only programs on the same host can, such as an agent that forwards them.
+# There is no authentication: anyone who can reach that address can read the metrics. With only a port (metrics 9458),
+# access is limited to programs on the same host, such as a forwarding agent.
 
 scrape_configs:
   - job_name: hastmon
