@@ -32,6 +32,7 @@ mod session;
 mod store;
 mod text;
 mod text_file;
+pub mod unit_upkeep;
 mod ways;
 
 use hastmon_core::event::{Event, Level};

@@ -137,6 +137,8 @@ pub(crate) fn named(parts: &[Part], node: &str, words: &[String]) -> Result<Vec<
 
 fn named_with(parts: &[Part], node: &str, words: &[String], options: StopOptions) -> Result<Vec<Named>, String> {
     let resource = words.first().cloned().unwrap_or_default();
+    let unit_name = |part: &Part| if let Part::Unit(name) = part { Some(name.clone()) } else { None };
+    let units: Vec<String> = parts.iter().filter_map(unit_name).collect();
     let (mut programs, mut agents) = (0, 0);
     let mut mount_points = Vec::new();
     let mut part = |part: &Part| -> Result<Box<dyn hastmon_parts::Part>, String> {
@@ -150,7 +152,7 @@ fn named_with(parts: &[Part], node: &str, words: &[String], options: StopOptions
                 mount_points.push(directory.clone());
                 Box::new(Filesystem::new(device, directory, kind, options).in_resource(node, earlier))
             }
-            Part::Unit(name) => Box::new(hastmon_parts::unit::new(name, resource.clone())),
+            Part::Unit(name) => Box::new(hastmon_parts::unit::new(name, resource.clone(), units.clone())),
             Part::Ocf { agent, parameters } => {
                 agents += 1;
                 Box::new(

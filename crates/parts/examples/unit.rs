@@ -19,7 +19,7 @@ fn main() -> ExitCode {
         eprintln!("how many seconds it may take is a number");
         return ExitCode::from(2);
     };
-    let unit = unit::new(name.to_owned(), "web".to_owned());
+    let unit = unit::new(name.to_owned(), "web".to_owned(), Vec::new());
     let done = match action {
         "check" => unit.check(),
         "doubt" => unit.doubt().map_or(Ok(()), Err),

@@ -35,10 +35,10 @@ use rc::Rc as Manager;
 use systemd::Systemd as Manager;
 
 /// A unit of the service manager, as `systemctl` or `service` takes it: `nginx`, `nginx@1`, `web.target`. Whoever tries to start it otherwise than by
-/// this resource is led there.
+/// this resource is led there. `siblings`: all units of the resource.
 #[must_use]
-pub fn new(name: String, resource: String) -> impl Part {
-    Manager::new(name, resource, Vec::new())
+pub fn new(name: String, resource: String, siblings: Vec<String>) -> impl Part {
+    Manager::new(name, resource, siblings)
 }
 
 /// The units that a daemon guards.

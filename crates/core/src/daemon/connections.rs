@@ -9,6 +9,7 @@ use core::net::IpAddr;
 use super::action::Action;
 use super::ids::ConnId;
 use crate::config::{Key, Theirs};
+use crate::time::Instant;
 use crate::wire::bundle::{self, Bundle, Item};
 use hashbrown::HashMap;
 
@@ -19,7 +20,15 @@ const FIRST_IN_LINK: u64 = 1 << 63;
 pub(super) struct Connections {
     pub(super) sessions: HashMap<ConnId, Session>,
     pub(super) links: BTreeMap<ConnId, Link>,
+    pub(super) unknown_calls: UnknownCalls,
     count: u64,
+}
+
+/// When other nodes last called for resources that this node does not have.
+#[derive(Debug, Default)]
+pub(super) struct UnknownCalls {
+    pub(super) by_resource: BTreeMap<String, Instant>,
+    pub(super) unidentified: Option<Instant>,
 }
 
 /// A conversation of protocol 1.

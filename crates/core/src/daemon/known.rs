@@ -52,7 +52,8 @@ impl Daemon {
         of_resources.chain(&self.config.friends)
     }
 
-    pub(super) fn on_stranger(&self, pass: &mut Pass<'_>, address: IpAddr) {
+    pub(super) fn on_stranger(&mut self, pass: &mut Pass<'_>, address: IpAddr) {
+        self.note_unread_call(pass.now);
         if !self.may_be_known() {
             let (address, expected) = (address.to_string(), self.expected());
             pass.out.push(Action::Event(None, Event::StrangerRefused { address, expected }));

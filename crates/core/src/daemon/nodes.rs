@@ -1,5 +1,7 @@
 //! What other nodes say to this daemon by protocol 1: each message goes to the resource of its session.
 
+mod units;
+
 use alloc::string::{String, ToString};
 use core::net::IpAddr;
 
@@ -31,6 +33,7 @@ impl Daemon {
             Err(error) => return pass.refuse_hello(conn, &caller, "", error.to_string()),
         };
         let Caller::Network { peer, .. } = caller else { return pass.close(conn) };
+        self.note_call(pass.now, &hello);
         let (resource, place) = (hello.resource.clone(), bundle::first_session(message).map(|number| (conn, number)));
         let node = hello.node.clone();
         let session = if place.is_some() { self.connections.new_id() } else { conn };
@@ -64,6 +67,7 @@ impl Daemon {
     fn on_open(&mut self, pass: &mut Pass<'_>, conn: ConnId, number: u64, first: &[u8]) -> Option<()> {
         let first = List::decode(first).ok()?;
         let hello = Hello::decode(&first).ok()?;
+        self.note_call(pass.now, &hello);
         let key = self.find(&hello.resource)?.1.settings().key.as_ref();
         let &Link { from, theirs, .. } = self.connections.links.get(&conn).filter(|link| link.has(key))?;
         let (has_key, resource, session) = (key.is_some(), hello.resource.clone(), self.connections.new_id());

@@ -5,7 +5,7 @@ use std::ffi::OsStr;
 use std::process::ExitCode;
 
 use hastmon::os::init;
-use hastmon::{checker, cli, daemon, feeder, forker, parts};
+use hastmon::{checker, cli, daemon, feeder, forker, parts, unit_upkeep};
 
 fn main() -> ExitCode {
     match std::env::args_os().next().as_deref().and_then(OsStr::to_str) {
@@ -13,6 +13,7 @@ fn main() -> ExitCode {
         Some(checker::TITLE) => return checker::main(),
         Some(feeder::TITLE) => return feeder::main(),
         Some(parts::TITLE) => return parts::main(),
+        Some(unit_upkeep::TITLE) => return unit_upkeep::main(),
         _ => {}
     }
     match cli::parse_daemon(std::env::args_os()) {

@@ -183,9 +183,7 @@ fn start(args: &DaemonArgs, readiness: Option<Readiness>) -> Result<(), StartErr
         let forks = Forks::new(Rc::clone(&starter), &trail.workers, again, manager.restarts(), config.realtime);
         let votes = Votes::new(urgent.clone(), store)?;
         let resolver = Resolver::knowing(&found.names);
-        let parts_changed = Rc::new(Notify::new());
-        tokio::task::spawn_local(looks::watch(news.clone(), Rc::clone(&starter), Rc::clone(&parts_changed)));
-        tokio::task::spawn_local(looks::keep_room(news.clone(), Rc::clone(&starter)));
+        let (parts_changed, reloaded) = start_part_tasks(&news, &starter, args);
         let shell = Shell {
             source,
             callers: Callers::new(urgent.clone(), sockets, limit.now),
@@ -200,6 +198,7 @@ fn start(args: &DaemonArgs, readiness: Option<Readiness>) -> Result<(), StartErr
             links: Links::new(urgent.clone(), resolver.clone()),
             votes,
             parts_changed,
+            reloaded,
             events,
             resolver,
             manager,
@@ -218,6 +217,20 @@ fn start(args: &DaemonArgs, readiness: Option<Readiness>) -> Result<(), StartErr
     }
     trail.end();
     end
+}
+
+/// Starts the tasks that look after parts. Returns what wakes them: for a change of parts, and for a reload.
+fn start_part_tasks(
+    news: &mpsc::Sender<super::News>,
+    starter: &Rc<Starter>,
+    args: &DaemonArgs,
+) -> (Rc<Notify>, Rc<Notify>) {
+    let (parts_changed, reloaded) = (Rc::new(Notify::new()), Rc::new(Notify::new()));
+    tokio::task::spawn_local(looks::watch(news.clone(), Rc::clone(starter), Rc::clone(&parts_changed)));
+    tokio::task::spawn_local(looks::keep_room(news.clone(), Rc::clone(starter)));
+    let pidfile = args.pidfile.display().to_string();
+    tokio::task::spawn_local(super::units::keep_up(news.clone(), Rc::clone(starter), Rc::clone(&reloaded), pidfile));
+    (parts_changed, reloaded)
 }
 
 /// Whoever has started this process hears that it answers from now on.

@@ -229,7 +229,7 @@ async fn look(starter: &Starter, subject: &Subject, is_new: bool) -> io::Result<
 }
 
 /// What a look has printed; `None`: it has not ended in time, and was killed.
-async fn run(starter: &Starter, mut command: Command) -> io::Result<Option<Output>> {
+pub(super) async fn run(starter: &Starter, mut command: Command) -> io::Result<Option<Output>> {
     command.stdout(Stdio::piped()).stderr(Stdio::null()).kill_on_drop(true);
     let child = starter.start(command).await?;
     let group = group_of(&child);

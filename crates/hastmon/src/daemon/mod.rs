@@ -20,6 +20,7 @@ mod reload;
 mod roles;
 mod sockets;
 mod starts;
+mod units;
 mod votes;
 mod workers;
 
@@ -86,6 +87,8 @@ enum News {
     Event(Option<String>, Box<Event>),
     /// Somebody wants to look at the parts of the resources.
     Subjects(oneshot::Sender<Vec<Subject>>),
+    /// The task that updates the drop-ins of units asks which units are guarded.
+    GuardedUnits(oneshot::Sender<units::Guarded>),
     /// Somebody has seen that something around this resource is not as it was.
     LookAgain(String),
     /// Copies of the connections to a secondary of protocol 0, for a worker.
@@ -148,6 +151,8 @@ struct Shell {
     votes: Votes,
     /// Tells who looks at the parts of the resources that there may be new ones, or a new fault.
     parts_changed: Rc<Notify>,
+    /// Wakes the task that updates the drop-ins of units.
+    reloaded: Rc<Notify>,
     events: Events,
     resolver: Resolver,
     manager: Manager,
@@ -288,6 +293,7 @@ impl Shell {
         self.feeder.adopt(daemon.config().hardware_watchdog.as_deref(), resources);
         self.events.adopt(daemon);
         self.parts_changed.notify_one();
+        self.reloaded.notify_one();
         self.names_due = clock::now();
     }
 
@@ -323,6 +329,10 @@ impl Shell {
             News::Subjects(looks) => {
                 // It waits for that.
                 let _ = looks.send(looks::subjects(daemon));
+                None
+            }
+            News::GuardedUnits(task) => {
+                let _ = task.send(units::Guarded::of(daemon));
                 None
             }
             News::LookAgain(resource) => {

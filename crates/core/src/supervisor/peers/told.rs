@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 
 use super::Peers;
 use super::peer::{Peer, Word};
-use crate::config::{Address, Resource};
+use crate::config::{Address, PARTS, Resource, Shared};
 use crate::fitness::NoVote;
 use crate::lease::voter::{Bound, Voter};
 use crate::lease::{Refusal, with_drift};
@@ -95,6 +95,17 @@ impl Peers {
             }));
         }
         found
+    }
+
+    /// Whether a connected node that can run the resource has other parts for it than this node.
+    pub(crate) fn have_other_parts(&self, settings: &Resource) -> bool {
+        let has_parts = |shared: &Shared| shared.iter().any(|(name, _)| name.starts_with(PARTS));
+        let differs = |theirs: &Shared| {
+            has_parts(theirs) != has_parts(&settings.shared)
+                || settings.shared.differences(theirs).any(|(name, ..)| name == PARTS)
+        };
+        let candidates = self.connected().filter(|peer| peer.is_proven && peer.role != Role::Watchdog);
+        candidates.filter_map(|peer| peer.shared.as_ref()).any(differs)
     }
 
     /// What each node that is connected to this one said of itself last.
