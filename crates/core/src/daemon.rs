@@ -285,6 +285,10 @@ impl Daemon {
     }
 
     fn on_way(&mut self, pass: &mut Pass<'_>, by: LinkId, report: ways::Report) {
+        let works = report.lost.is_none();
+        if self.common.paths.insert(report.address.clone(), works) != Some(works) {
+            self.each(pass, |supervisor, cx| supervisor.on_path_changed(cx));
+        }
         let all = self.resources.iter().map(Supervisor::settings);
         let is_there = |by| self.common.links.has(by);
         let told = self.ways.on_report(pass.now, (by, report), all, is_there);

@@ -526,6 +526,13 @@ impl Fence {
         None
     }
 
+    /// A call that is due is not made. It moves to this host's next slot, so that it cannot coincide with the other host's.
+    pub(crate) fn postpone(&mut self, now: Instant, node: &str) {
+        let Some(job) = self.jobs.get_mut(node) else { return };
+        let due = job.slot.as_mut().map_or(now + FIRST_PAUSE, |slot| next_slot(now, slot));
+        (job.stage, job.called) = (Stage::Due(due), None);
+    }
+
     /// Nodes that are off, and missed by others that have not heard that.
     pub(crate) fn tell_again(&mut self, now: Instant, settings: &Resource, told: &Testimony) -> Vec<(String, u64)> {
         let is_due = |(node, job): &(&String, &mut Job)| {

@@ -64,6 +64,16 @@ pub enum NoTakeover {
     Other,
 }
 
+impl NoTakeover {
+    /// Whether this is a result of the eligibility test. The other kinds do not keep an operator from a switchover.
+    pub(crate) const fn fails_eligibility(self) -> bool {
+        match self {
+            Self::NotReady | Self::BrokenScript | Self::WorkerSilent => true,
+            Self::StartsFailed | Self::Other => false,
+        }
+    }
+}
+
 impl Kind for NoTakeover {
     fn describe(self, detail: &str, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (head, open, close) = match self {
@@ -92,6 +102,8 @@ pub struct Unfit {
     pub parts: Option<String>,
     /// What is wrong around the resource though it runs there: clients may not reach it, or it cannot write.
     pub trouble: Option<String>,
+    /// It reaches another node on the network of the resource's address. Reported only where nodes have several networks.
+    pub reaches_network: bool,
 }
 
 impl Unfit {

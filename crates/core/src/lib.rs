@@ -8,6 +8,7 @@ pub mod acquaintance;
 pub mod complaints;
 pub mod config;
 pub mod daemon;
+mod eligibility;
 pub mod event;
 pub mod failures;
 pub mod fence;

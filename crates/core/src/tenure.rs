@@ -12,6 +12,7 @@ use alloc::vec::Vec;
 
 use crate::complaints::Complaints;
 use crate::config::Address;
+use crate::eligibility::HostFacts;
 use crate::event::{Event, GiveUp};
 use crate::failures::Failures;
 use crate::guardian::words::Brief;
@@ -153,6 +154,8 @@ impl Tenure {
             spacing: Spacing::new(is_one_of_many),
             failures: Failures::default(),
             not_ready: None,
+            host: HostFacts::default(),
+            has_passed_test: false,
             watch: Watch::default(),
             awaits_watch: false,
             ending: None,

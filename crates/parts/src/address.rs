@@ -78,6 +78,11 @@ impl Address {
         Self { subnet: Subnet { ip: address, prefix }, interface }
     }
 
+    /// Why nothing gets through the interface that this address belongs on. `None` also if there is no such interface.
+    pub fn link_trouble(&self) -> Option<String> {
+        self.choose(&self.links().ok()?).ok()?.trouble()
+    }
+
     /// What the system has now.
     fn links(&self) -> Result<Vec<Link>, String> {
         system::links(self.subnet.ip).map_err(|error| told("cannot look at the interfaces", &error))

@@ -67,6 +67,9 @@ pub enum StaysSecondary {
     /// The script says that this node is not to have it.
     #[error("its script says that it is not ready")]
     NotReady,
+    /// This node fails the eligibility test, and another one passes it.
+    #[error("this node is not eligible, and another one is")]
+    Ineligible,
 }
 
 /// Why a primary gives up its role.
@@ -89,6 +92,12 @@ pub enum GiveUp {
     #[serde(rename = "script_fails_for_ms", with = "as_ms")]
     #[error("the script could not be started for {}, and it is not known whether the resource runs", Told(*.0))]
     ScriptFails(Duration),
+    /// This node fails the eligibility test, and has not started the resource.
+    #[error("this node is not eligible to run the resource: {0}")]
+    Ineligible(String),
+    /// This node alone is cut off from the network of the resource's address.
+    #[error("{0}")]
+    NetworkLost(String),
     /// No remote was connected and nobody polled for this long.
     #[serde(rename = "isolated_for_ms", with = "as_ms")]
     #[error("no remote was connected and nobody polled for {}", Told(*.0))]

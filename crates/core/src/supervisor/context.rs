@@ -1,5 +1,6 @@
 //! What a supervisor needs from the daemon while it decides.
 
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::vec::Vec;
 
@@ -35,7 +36,11 @@ pub(crate) struct Common {
     /// What the names of the configuration stand for.
     pub(crate) names: Names,
     pub(crate) rivals: Rivals,
+    /// Resources of a fenced pair whose primary is this node and cannot run them.
+    pub(crate) failing_primaries: BTreeSet<String>,
     pub(crate) links: Links,
+    /// For nodes with several addresses: whether each configured address worked when a link last reported on it.
+    pub(crate) paths: BTreeMap<String, bool>,
     /// Switchovers that do not take place, and why: `explain` adds what to do about it.
     pub(crate) refusals: Vec<(WorkerId, String)>,
     pub(crate) routines: Routines,

@@ -183,7 +183,10 @@ impl Supervisor {
         if matches!(why, GiveUp::StartsFailed(_) | GiveUp::EndsOften { .. } | GiveUp::ScriptFails(_)) {
             self.hold_off_until = Some(cx.now + self.settings.complaint_interval);
         }
+        let assigned = self.since.as_ref().map(|(_, reason)| reason.clone());
+        let assigned = assigned.filter(|reason| matches!(why, GiveUp::Ineligible(_)) && !reason.is_takeover());
         self.set_role(cx, Role::Secondary, RoleReason::GaveUp(why));
+        assigned.into_iter().for_each(|reason| self.defer_primary(cx.now, reason));
     }
 
     /// A guardian that dies may have left running what it had in hand. One that says farewell has stopped it, or says that it could not: in

@@ -1,6 +1,6 @@
 //! What the supervisor does about nodes that are missed ([`fence`](crate::fence)): it has the script called, and tells of what comes of it.
 
-use alloc::string::{String, ToString as _};
+use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
 use super::notice::Freed;
@@ -8,9 +8,11 @@ use super::{Context, Supervisor};
 use crate::daemon::action::Action;
 use crate::event::Event;
 use crate::fence::{Decision, View};
-use crate::hooks::Exit;
+use crate::fitness::NoTakeover;
+use crate::hooks::{Exit, Hook};
 use crate::lease::Voters;
 use crate::pair::{is_fenced_pair, is_pair, outgrows_pair};
+use crate::reason::Reason;
 use crate::time::{Duration, Instant};
 use crate::types::Role;
 
@@ -92,11 +94,50 @@ impl Supervisor {
         }
     }
 
+    /// Why this one of two hosts must not fence the other: that one may be healthy, and this one could not replace it.
+    fn why_unfit_to_fence(&self, now: Instant) -> Option<String> {
+        if !is_fenced_pair(&self.settings) || self.runs_here() {
+            return None;
+        }
+        let is_overruled = |why: &Reason<NoTakeover>| why.kind == NoTakeover::NotReady && self.is_primary_by_operator();
+        let ineligible = self.eligibility(now).reason().filter(|why| !is_overruled(why)).map(|why| why.to_string());
+        ineligible
+            .or_else(|| self.latest_failures().find(|failure| failure.hook == Hook::Start).map(ToString::to_string))
+    }
+
+    /// Whether a call that is due is made now. Otherwise it is postponed.
+    fn confirm_call(&mut self, cx: &mut Context<'_>, node: &str) -> bool {
+        if let Some(why) = self.why_unfit_to_fence(cx.now) {
+            self.spare(cx, node.to_string(), alloc::format!("this host cannot run the resource: {why}"));
+        } else if let Some(other) = cx.common.failing_primaries.first()
+            && is_fenced_pair(&self.settings)
+            && self.peers.fence.is_spared_first(node)
+        {
+            // Fencing hits the whole host. Only the first slot is given up, because that host may really be dead.
+            let why = alloc::format!("this host cannot run {other}, so the other host may fence first");
+            self.event(cx, Event::FenceSpared { node: node.to_string(), why });
+        } else {
+            return true;
+        }
+        self.peers.fence.postpone(cx.now, node);
+        false
+    }
+
+    /// Lets the other resources of this host know whether this primary is failing.
+    fn note_failing(&self, cx: &mut Context<'_>) {
+        if self.role == Role::Primary && !self.leaving && self.why_unfit_to_fence(cx.now).is_some() {
+            cx.common.failing_primaries.insert(self.settings.name.clone());
+        } else {
+            cx.common.failing_primaries.remove(&self.settings.name);
+        }
+    }
+
     /// Whoever is missed is looked for, and fenced when it is time.
     pub(crate) fn mind_fence(&mut self, cx: &mut Context<'_>) {
         if self.is_legacy() {
             return;
         }
+        self.note_failing(cx);
         let members = self.latest.members().filter(|_| self.peers.fence.is_told(cx.now, &self.settings));
         if let Some(lease) = members.filter(|_| is_fenced_pair(&self.settings)) {
             self.peers.fence.note_refusal(cx.now, |node| lease.is_refused_by(&self.settings, node));
@@ -119,12 +160,13 @@ impl Supervisor {
             fence.note_life(cx.common.rivals.listen_for(node), node);
         }
         let rivals = &cx.common.rivals;
-        let Decision { calls, off } =
+        let Decision { mut calls, off } =
             fence.decide(cx.now, &View { me, settings, voters, testimony, wants, is_holder, rank, rivals });
         let back = fence.heard_since(settings);
         let again = testimony.map(|told| fence.tell_again(cx.now, settings, told)).unwrap_or_default();
+        calls.retain(|node| self.confirm_call(cx, node));
         let resource = || self.settings.name.clone();
-        calls.iter().for_each(|node| cx.common.rivals.note_call(cx.now, settings, node));
+        calls.iter().for_each(|node| cx.common.rivals.note_call(cx.now, &self.settings, node));
         cx.out.extend(calls.into_iter().map(|node| Action::Fence { resource: resource(), node }));
         cx.out.extend(back.into_iter().map(|node| Action::EndFence { resource: resource(), node }));
         again.into_iter().for_each(|(node, epoch)| self.tell_off(cx, node, epoch));

@@ -1,5 +1,6 @@
 //! What the next tenure is told of the lease: what was won or ordered for it, and what the tenures before it have heard. Decides nothing.
 
+use super::parts::network::ClientNetwork;
 use alloc::string::String;
 
 use crate::config::Resource;
@@ -20,6 +21,12 @@ pub(super) struct Next {
     pub(super) promised: Option<Budget>,
     /// This node has had the lease since it is primary.
     pub(super) has_held: bool,
+    /// The parts have been checked at least once.
+    pub(super) has_checked_parts: bool,
+    /// Whether this node reaches the network of its clients.
+    pub(super) network: ClientNetwork,
+    /// This node was eligible when it won that lease.
+    pub(super) has_passed_test: bool,
     /// An operator answers for it.
     pub(super) force: bool,
     /// A node whose vote the primary has had though it is away.

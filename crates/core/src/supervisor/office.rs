@@ -24,6 +24,7 @@ impl Supervisor {
     pub(super) fn begin_tenure(&mut self, cx: &mut Context<'_>, id: WorkerId, assignment: Assignment) {
         let charge = assignment.adopted.is_none().then(|| assignment.charge());
         let tenure = self.latest.tenure.insert(Tenure::new(cx.now, assignment));
+        tenure.base.has_passed_test = core::mem::take(&mut self.next.has_passed_test) && self.role == Role::Primary;
         cx.out.push(match charge {
             Some(charge) => {
                 Action::StartWorker { id, charge: Box::new(Charge { first: tenure.first_brief(), ..charge }) }
@@ -91,14 +92,20 @@ impl Supervisor {
     }
 
     pub(super) fn tenure_deadline(&self) -> Option<Instant> {
-        if self.latest.calm.is_some() { self.calm_ends() } else { self.latest.tenure.as_ref()?.next_deadline() }
+        let tenure = self.latest.tenure.as_ref()?;
+        let due = if self.latest.calm.is_some() { self.calm_ends() } else { tenure.next_deadline() };
+        due.into_iter().chain(self.next.network.deadline()).min()
     }
 
     /// Lets the tenure act on its news, or on the time.
     pub(super) fn mind_tenure(&mut self, cx: &mut Context<'_>) -> Option<()> {
         let id = self.worker().filter(|_| self.tenure_deadline().is_some_and(|at| cx.now >= at))?;
         self.wake(cx, None);
-        let actions = self.latest.tenure.as_mut()?.attend(cx.now)?.finish_turn();
+        self.check_network(cx);
+        let host = self.host_facts(cx.now);
+        let tenure = self.latest.tenure.as_mut()?.attend(cx.now)?;
+        tenure.base.host = host;
+        let actions = tenure.finish_turn();
         self.note_lease(cx);
         actions.into_iter().for_each(|action| self.carry_out(cx, id, action));
         let state = self.latest.state()?;

@@ -5,6 +5,8 @@ use alloc::string::String;
 use super::{Context, Supervisor};
 use crate::event::Event;
 
+pub(super) mod network;
+
 impl Supervisor {
     /// Why they cannot, as was looked last.
     pub(crate) fn why_faulty(&self) -> Option<&str> {
@@ -24,6 +26,6 @@ impl Supervisor {
             }
             _ => {}
         }
-        self.faulty = result.err();
+        (self.faulty, self.next.has_checked_parts) = (result.err(), true);
     }
 }

@@ -8,6 +8,7 @@ use alloc::vec::Vec;
 
 use super::Supervisor;
 use crate::config::Resource;
+use crate::eligibility::Eligibility;
 use crate::event::{GiveUp, RoleReason};
 use crate::fitness::{NoTakeover, NoVote, Unfit};
 use crate::pair::{is_fenced_pair, keeps_votes};
@@ -77,7 +78,8 @@ pub(crate) fn unfit(now: Instant, supervisor: &Supervisor) -> Unfit {
         needs_primary: matches!(standby, Some(Standby::LacksVotes(_))) && follows_a_release(now, supervisor),
         takeover: standby.and_then(Standby::told),
         script: script.filter(|failure| failure.is_of_status()).map(ToString::to_string).next(),
-        parts: supervisor.why_faulty().map(ToString::to_string),
+        parts: supervisor.why_faulty().or(supervisor.network_fault()).map(ToString::to_string),
+        reaches_network: supervisor.next.network.is_reached,
         trouble: (!troubles.is_empty()).then(|| troubles.join("; ")),
     }
 }
@@ -99,19 +101,10 @@ pub(crate) fn standby(now: Instant, supervisor: &Supervisor) -> Option<Standby> 
     let Some(lease) = supervisor.members() else {
         return Some(Standby::Cannot("its worker has not reported yet".into()));
     };
-    if supervisor.stuck_for(now).is_some() {
-        return Some(Standby::Cannot(Reason::new(NoTakeover::WorkerSilent, "")));
-    }
-    // Not those for which the guardian before has given up: the script may be back.
-    let mut latest = supervisor.latest_failures();
-    if let Some(failure) = latest.find(|failure| failure.outcome.shows_broken_script(failure.hook)) {
-        return Some(Standby::Cannot(Reason::new(NoTakeover::BrokenScript, failure.to_string())));
-    }
-    if let Some(why) = supervisor.why_faulty() {
-        return Some(Standby::Cannot(why.into()));
-    }
-    if let Some(why) = supervisor.tenure().and_then(|tenure| tenure.not_ready()) {
-        return Some(Standby::Cannot(Reason::new(NoTakeover::NotReady, why)));
+    let eligibility = supervisor.eligibility(now);
+    let is_pending = eligibility == Eligibility::Pending;
+    if let Some(why) = eligibility.reason() {
+        return Some(Standby::Cannot(why));
     }
     if let Some(left) = supervisor.holds_off(now) {
         return Some(Standby::Waits(left, why_holds_off(now, supervisor)));
@@ -140,6 +133,9 @@ pub(crate) fn standby(now: Instant, supervisor: &Supervisor) -> Option<Standby> 
     }
     if !supervisor.takes_over() {
         return Some(Standby::Cannot("auto_takeover is off, an operator has to".into()));
+    }
+    if is_pending {
+        return Some(Standby::Cannot("its first status check has not ended yet".into()));
     }
     if let Some((node, called)) = fence.under_way() {
         return Some(Standby::Fences(node.to_string(), now.since(called)));

@@ -5,8 +5,11 @@ use alloc::string::String;
 use super::context::Context;
 use super::peers::Word;
 use super::{Process, Supervisor};
+use crate::config::Program;
+use crate::eligibility::{self, Eligibility, HostFacts};
 use crate::event::{Event, StaysSecondary};
-use crate::tenure::Tenure;
+use crate::fitness::NoTakeover;
+use crate::tenure::{Members, Tenure};
 use crate::time::{Duration, Instant};
 use crate::timing::complaints_needed;
 use crate::types::Role;
@@ -92,8 +95,35 @@ impl Supervisor {
             return self.in_role(cx, Tenure::stand_down);
         }
         self.next.grant = Some(grant);
+        self.next.has_passed_test = self.eligibility(cx.now) == Eligibility::Eligible;
         let reason = self.why_won(cx.now);
         self.set_role(cx, Role::Primary, reason);
+    }
+
+    /// The supervisor's inputs to the [eligibility test](crate::eligibility).
+    pub(super) fn host_facts(&self, now: Instant) -> HostFacts {
+        let awaits_parts = matches!(self.program(), Program::Parts(_)) && !self.next.has_checked_parts;
+        HostFacts {
+            parts: self.faulty.clone(),
+            network: self.next.network.fault.clone(),
+            is_checking: awaits_parts || self.next.network.is_in_doubt,
+            is_worker_silent: self.stuck_for(now).is_some(),
+            by_operator: self.is_primary_by_operator(),
+        }
+    }
+
+    /// Whether this node may become primary. Legacy peers have no such test.
+    pub(crate) fn eligibility(&self, now: Instant) -> Eligibility {
+        if self.is_legacy() {
+            return Eligibility::Eligible;
+        }
+        let script = self.tenure().map(|tenure| tenure.base.script_facts());
+        eligibility::check(&self.host_facts(now), script.unwrap_or_default())
+    }
+
+    /// Why this node alone is cut off from the network of the resource's address.
+    pub(crate) fn network_fault(&self) -> Option<&str> {
+        self.next.network.fault.as_deref()
     }
 
     /// What keeps a secondary from standing, however many complain.
@@ -107,8 +137,12 @@ impl Supervisor {
         if matches!(self.worker, Process::Ending { .. }) || self.leaving {
             return Some(StaysSecondary::Changing);
         }
-        if self.tenure().and_then(Tenure::not_ready).is_some() {
-            return Some(StaysSecondary::NotReady);
+        if let Some(why) = self.eligibility(now).veto(|| self.members().is_some_and(Members::has_standby)) {
+            return Some(if why.kind == NoTakeover::NotReady {
+                StaysSecondary::NotReady
+            } else {
+                StaysSecondary::Ineligible
+            });
         }
         self.holds_off(now).filter(|_| !self.is_last(now)).map(StaysSecondary::HoldsOff)
     }

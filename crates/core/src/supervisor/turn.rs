@@ -9,17 +9,25 @@ use core::cmp::Reverse;
 
 use super::{Context, Supervisor};
 use crate::daemon::turns::{Rank, Stage};
+use crate::eligibility::Eligibility;
 use crate::event::{Event, RoleReason, StaysSecondary};
 use crate::lease::voter::Voter;
+use crate::tenure::Members;
 use crate::time::Instant;
 use crate::timing;
 use crate::types::{Role, State};
+
+/// After giving up the role as ineligible, a node stays secondary for this many heartbeats at least. A script that
+/// answers differently in the two roles must not make them alternate at full speed.
+const DEFER_BEATS: u32 = 5;
 
 #[derive(Debug, Default)]
 pub(super) struct Turn {
     is: Is,
     /// It is to be primary.
     primary: Option<ToBePrimary>,
+    /// When to check again whether it may take up that role.
+    check_at: Option<Instant>,
     /// Turns that ended without the lease, since it had another role or heard a primary.
     in_vain: u32,
     /// It has been told that it waits.
@@ -41,13 +49,16 @@ struct ToBePrimary {
     reason: RoleReason,
     /// The role before it began to wait.
     before: Role,
+    /// Set if it had the role and gave it up as ineligible.
+    not_before: Option<Instant>,
 }
 
 impl Turn {
     pub(super) const fn deadline(&self) -> Option<Instant> {
         match self.is {
             Is::Taken { until } => Some(until),
-            Is::Idle | Is::Waits { .. } => None,
+            Is::Idle => self.check_at,
+            Is::Waits { .. } => None,
         }
     }
 
@@ -88,8 +99,42 @@ impl Supervisor {
             self.mind_turn(cx.now);
             return;
         }
-        self.turn.primary = Some(ToBePrimary { reason, before: self.role });
+        self.turn.primary = Some(ToBePrimary { reason, before: self.role, not_before: None });
+        self.why_primary_deferred(cx.now).into_iter().for_each(|why| self.event(cx, Event::StartWaits { why }));
         self.mind_turn(cx.now);
+    }
+
+    /// It was given the role primary and is not eligible: it stands by, and takes the role up again when it is.
+    pub(super) fn defer_primary(&mut self, now: Instant, reason: RoleReason) {
+        let not_before = Some(now + self.settings.heartbeat_interval * DEFER_BEATS);
+        self.turn.primary = Some(ToBePrimary { reason, before: Role::Secondary, not_before });
+        self.mind_turn(now);
+    }
+
+    /// Whether an operator has given this node the role primary, which it has or waits for.
+    pub(super) fn is_primary_by_operator(&self) -> bool {
+        let current = self.since.as_ref().filter(|_| self.role == Role::Primary).map(|(_, reason)| reason);
+        matches!(current.or(self.turn.primary.as_ref().map(|next| &next.reason)), Some(RoleReason::Operator(_)))
+    }
+
+    /// Why a standby that was given the role primary does not take it up yet.
+    pub(crate) fn why_primary_deferred(&self, now: Instant) -> Option<String> {
+        let next = self.turn.primary.as_ref().filter(|_| self.role == Role::Secondary)?;
+        let eligibility = self.eligibility(now);
+        let is_early = next.not_before.is_some_and(|at| now < at || eligibility == Eligibility::Pending);
+        let has_alternative = || {
+            let is_held = self.peers.bound(now).is_some_and(|bound| bound.holder != self.peers.me() && !bound.kept);
+            is_held || self.members().is_some_and(Members::has_alternative)
+        };
+        match eligibility.veto(has_alternative) {
+            Some(why) => Some(alloc::format!("this node is not eligible: {why}")),
+            None => is_early.then(|| "this node was not eligible a moment ago".into()),
+        }
+    }
+
+    /// It was given the role primary, and needs only its turn.
+    fn is_primary_due(&self, now: Instant) -> bool {
+        self.turn.primary.is_some() && self.why_primary_deferred(now).is_none()
     }
 
     /// The role has changed.
@@ -141,7 +186,8 @@ impl Supervisor {
             return;
         }
         self.turn.end();
-        if let Some(ToBePrimary { reason, before }) = self.turn.primary.take() {
+        let is_due = self.is_primary_due(cx.now);
+        if let Some(ToBePrimary { reason, before, .. }) = self.turn.primary.take_if(|_| is_due) {
             self.set_role(cx, Role::Primary, reason);
             self.previous = before;
         } else {
@@ -169,8 +215,9 @@ impl Supervisor {
         if self.turn.in_vain > 0 && self.why_stay_secondary(now) == Some(StaysSecondary::Connected) {
             self.turn.in_vain = 0;
         }
+        self.turn.check_at = self.turn.primary.as_ref().map(|_| now + self.settings.heartbeat_interval);
         match self.turn.is {
-            Is::Idle if self.turn.primary.is_some() && self.may_wait(now, false) => {
+            Is::Idle if self.is_primary_due(now) && self.may_wait(now, false) => {
                 self.turn.is = Is::Waits { released: false };
             }
             Is::Waits { released } if !self.may_wait(now, released) => self.turn.end(),
@@ -184,11 +231,11 @@ impl Supervisor {
     }
 
     fn may_wait(&self, now: Instant, released: bool) -> bool {
-        if self.turn.primary.is_some() {
+        if self.is_primary_due(now) {
             return !self.is_paused() && !self.leaving;
         }
         let can_stand = self.is_legacy() || self.running().is_some();
-        let wants = released || self.lacks(now).is_none();
+        let wants = (released || self.lacks(now).is_none()) && (self.turn.primary.is_none() || self.takes_over());
         self.role == Role::Secondary && can_stand && wants && self.why_stay_secondary(now).is_none()
     }
 

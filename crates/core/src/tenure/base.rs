@@ -11,6 +11,7 @@ use super::session::SessionId;
 use super::ward::Ward;
 use crate::complaints::Complaints;
 use crate::config::Resource;
+use crate::eligibility::{self, Eligibility, HostFacts, ScriptFacts};
 use crate::event::Event;
 use crate::failures::Failures;
 use crate::hooks::{Exit, Finished, Hook, KILL_GRACE, Outcome, Reason, TERM_GRACE};
@@ -39,6 +40,11 @@ pub(crate) struct Base {
     pub(super) failures: Failures,
     /// Why this node is not ready to take over, as the last `status` has said.
     pub(crate) not_ready: Option<String>,
+    /// The supervisor's inputs to the eligibility test, as of this turn.
+    pub(crate) host: HostFacts,
+    /// This node was eligible when it won the lease or asked the holder for it. The old primary is gone or stopping
+    /// by now, which alone may make a script print `not ready: `.
+    pub(crate) has_passed_test: bool,
     pub(crate) watch: Watch,
     /// The guardian has not said yet whether it can watch.
     pub(super) awaits_watch: bool,
@@ -88,6 +94,20 @@ impl Base {
     /// Why it is not known whether the resource runs here, when the script is the reason.
     pub(crate) fn why_unknown(&self) -> Option<String> {
         self.failures.told(false).find(|failure| failure.is_of_status()).map(ToString::to_string)
+    }
+
+    /// The script's inputs to the eligibility test.
+    pub(crate) fn script_facts(&self) -> ScriptFacts<'_> {
+        ScriptFacts {
+            has_status: self.has_status(),
+            not_ready: self.not_ready.as_deref(),
+            broken: self.failures.told(false).find(|failure| eligibility::shows_broken_script(failure)),
+        }
+    }
+
+    /// Whether this node may become primary.
+    pub(crate) fn eligibility(&self) -> Eligibility {
+        eligibility::check(&self.host, self.script_facts())
     }
 
     pub(crate) fn new_link(&mut self) -> SessionId {

@@ -9,6 +9,7 @@ use alloc::vec::Vec;
 
 use crate::complaints::Complaints;
 use crate::config::{Address, Resource};
+use crate::eligibility::is_eligible_peer;
 use crate::event::{Event, GiveUp};
 use crate::guardian::words::Command;
 use crate::hooks::{Exit, Finished, Hook, Outcome};
@@ -23,6 +24,7 @@ use crate::tenure::session::SessionEvent;
 use crate::tenure::session::SessionId;
 use crate::time::{Duration, Instant, next_beat};
 use crate::types::{Role, State};
+use crate::wire::peer::Heard;
 
 #[derive(Debug, Default)]
 pub(crate) struct Primary {
@@ -35,6 +37,8 @@ pub(crate) struct Primary {
     believed_running: bool,
     /// A tenure before this one had the lease, and the script has said nothing since.
     is_heir: bool,
+    /// It has run or started the resource, or was forced to: the eligibility test no longer applies.
+    is_incumbent: bool,
     /// When it has ended by itself.
     ends: Complaints,
     /// It has just done so.
@@ -88,6 +92,7 @@ impl Primary {
             originals: lease.is_none().then(|| Secondaries::new(now, &base.resource, replaces)),
             believed_running: base.state == State::Run,
             is_heir: lease.is_some_and(|part| part.keep_until.is_some()),
+            is_incumbent: lease.is_some_and(|part| part.keep_until.is_some() || part.force),
             ..Self::default()
         }
     }
@@ -172,7 +177,22 @@ impl Primary {
             return Some(GiveUp::ScriptFails(silence));
         }
         self.stop_without_lease(now, base, members);
-        self.start_if_allowed(now, base, members)
+        let has_begun = |members: &Members| members.is_forced() || (self.believed_running && members.holds(now));
+        self.is_incumbent |= members.is_some_and(has_begun);
+        let movable = members.filter(|_| !base.is_paused() && !base.hands_over);
+        let give_up =
+            movable.and_then(|members| self.why_withdraw(base, members).or_else(|| why_leave_network(base, members)));
+        give_up.or_else(|| self.start_if_allowed(now, base, members))
+    }
+
+    /// A node that got the role without an election takes the eligibility test before its first `start`.
+    fn why_withdraw(&self, base: &Base, members: &Members) -> Option<GiveUp> {
+        // A holder that was asked for the lease and keeps running has declined, and the test may be long ago.
+        let has_passed = base.has_passed_test && members.primary_answered().is_none();
+        if self.is_incumbent || has_passed || !self.wants_start {
+            return None;
+        }
+        base.eligibility().veto(|| members.has_alternative()).map(|why| GiveUp::Ineligible(why.to_string()))
     }
 
     /// For how long the script could not be asked, when that is too long: the resource may have died since, and no other node may start it
@@ -356,6 +376,7 @@ impl Primary {
         base.attempts = (base.attempts + 1).min(limit);
         let attempt = base.attempts;
         base.event(Event::Starting { attempt, of: limit });
+        self.is_incumbent = true;
         base.set_state(State::Starting);
         base.call(Hook::Start, format!("attempt {attempt} of {limit}"));
         None
@@ -428,6 +449,13 @@ impl Primary {
     pub(crate) fn waits_for(&self) -> Option<&str> {
         self.wait.as_ref().filter(|_| self.wants_start).map(|wait| wait.why.as_str())
     }
+}
+
+/// Clients cannot reach this primary, and could reach an eligible standby.
+fn why_leave_network(base: &Base, members: &Members) -> Option<GiveUp> {
+    let why = base.host.network.as_ref()?;
+    let is_better = |heard: &Heard| is_eligible_peer(heard) && heard.unfit.reaches_network;
+    members.answers().any(|(_, heard)| is_better(heard)).then(|| GiveUp::NetworkLost(why.clone()))
 }
 
 /// Between starts that have not helped so far: the history shall still show how it began.

@@ -5,6 +5,7 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
 use crate::config::{DIGEST, PARTS};
+use crate::eligibility::is_eligible_peer;
 use crate::failures::Failure;
 use crate::fitness::NoTakeover;
 use crate::hooks::Hook;
@@ -71,7 +72,7 @@ pub(crate) fn detail(now: Instant, supervisor: &Supervisor, no_turn: Option<Stri
     if !supervisor.is_legacy() {
         add_lease(&mut detail, now, supervisor);
     }
-    detail.waits = no_turn.or(detail.waits);
+    detail.waits = no_turn.or(detail.waits).or_else(|| supervisor.why_primary_deferred(now));
     detail.nodes = nodes(now, supervisor);
     detail.script = supervisor.failures(now).map(Failure::with_last_line).collect();
     detail.around = around(now, supervisor);
@@ -102,7 +103,20 @@ fn around(now: Instant, supervisor: &Supervisor) -> Vec<String> {
     let lease = supervisor.members();
     let others = lease.into_iter().flat_map(|lease| lease.unfit());
     let others = others.filter_map(|(node, unfit)| Some(format!("on {node}: {}", unfit.trouble.as_ref()?)));
-    supervisor.troubles_of_parts(now).map(ToString::to_string).chain(others).collect()
+    let network = supervisor.network_fault().filter(|_| supervisor.role() == Role::Primary);
+    supervisor.troubles_of_parts(now).chain(network).map(ToString::to_string).chain(others).collect()
+}
+
+/// Standbys that pass the eligibility test although their `status` cannot tell whether the resource runs.
+fn unknown_standbys(now: Instant, supervisor: &Supervisor, detail: &Detail) -> Vec<String> {
+    let is_unknown = detail.standby.is_some() && supervisor.state() == Some(State::Unknown);
+    let here = supervisor.failures(now).find(|failure| is_unknown && failure.is_of_status());
+    let here = here.map(|failure| (detail.node.as_str(), failure.to_string()));
+    let others = supervisor.members().into_iter().flat_map(|lease| lease.answers());
+    let others = others.filter(|(_, heard)| heard.state == State::Unknown && is_eligible_peer(heard));
+    let others = others.filter_map(|(node, heard)| Some((node, heard.unfit.script.clone()?)));
+    let describe = |(node, why)| format!("state unknown on standby {node}, so a switchover to it is refused ({why})");
+    here.into_iter().chain(others).map(describe).collect()
 }
 
 /// All nodes of the resource: this one by what its worker says, the others by what they say of themselves. What one said that has fallen silent
@@ -279,28 +293,8 @@ fn troubles(now: Instant, supervisor: &Supervisor, detail: &Detail, whereabouts:
     if let Some(why) = &supervisor.peers().fence.cut_off {
         add(true, format!("this host is cut off: {why}"));
     }
-    let standby = standby::standby(now, supervisor);
-    let obstacle = standby.as_ref().and_then(Standby::obstacle).map(|why| why.kind);
-    if obstacle == Some(NoTakeover::NotReady) && detail.runs_on.is_none() {
-        detail.standby_told.iter().for_each(|standby| add(true, standby.clone()));
-    }
-    if let Some(in_reach) = detail.in_reach.filter(|in_reach| *in_reach < detail.voters) {
-        add(in_reach < needed(supervisor), votes_told(now, supervisor, detail, in_reach));
-    }
-    let is_news = |kind: Option<NoTakeover>| failed_starts.is_empty() || kind != Some(NoTakeover::StartsFailed);
-    // With all nodes in reach nothing else would say so before it matters.
-    let is_complete = detail.in_reach.is_some_and(|in_reach| in_reach >= detail.voters);
-    if is_complete && detail.standby.is_none() && detail.pause.is_none() {
-        detail.standby_told.iter().filter(|_| is_news(obstacle)).for_each(|standby| add(false, standby.clone()));
-    }
-    // In a pause they keep their votes on purpose.
-    if is_complete && detail.pause.is_none() {
-        let kind_on = |node: &str| Some(supervisor.members()?.why_no_takeover(node)?.kind);
-        let lacking = reserve(now, supervisor).unwrap_or_default().lacking;
-        let others = lacking
-            .iter()
-            .filter(|of| of.node != detail.node && (of.what != Lack::Takeover || is_news(kind_on(&of.node))));
-        others.for_each(|of| add(false, format!("{} {}", of.node, of.in_words())));
+    for Trouble { is_grave, text, .. } in redundancy_troubles(now, supervisor, detail, !failed_starts.is_empty()) {
+        add(is_grave, text);
     }
     if let Some(silent_for) = supervisor.stuck_for(now) {
         add(true, format!("worker silent for {} s", silent_for.as_secs()));
@@ -321,6 +315,42 @@ fn troubles(now: Instant, supervisor: &Supervisor, detail: &Detail, whereabouts:
     }
     troubles.sort_by_key(|trouble| !trouble.is_grave);
     paused.into_iter().chain(troubles).collect()
+}
+
+/// Missing votes, and standbys that cannot be counted on. `has_failed_starts`: failed starts are listed already.
+fn redundancy_troubles(
+    now: Instant,
+    supervisor: &Supervisor,
+    detail: &Detail,
+    has_failed_starts: bool,
+) -> Vec<Trouble> {
+    let mut troubles = Vec::new();
+    let mut add = |is_grave: bool, text: String| troubles.push(Trouble::new(is_grave, text));
+    let standby = standby::standby(now, supervisor);
+    let obstacle = standby.as_ref().and_then(Standby::obstacle).map(|why| why.kind);
+    if obstacle == Some(NoTakeover::NotReady) && detail.runs_on.is_none() {
+        detail.standby_told.iter().for_each(|standby| add(true, standby.clone()));
+    }
+    if let Some(in_reach) = detail.in_reach.filter(|in_reach| *in_reach < detail.voters) {
+        add(in_reach < needed(supervisor), votes_told(now, supervisor, detail, in_reach));
+    }
+    let is_news = |kind: Option<NoTakeover>| !has_failed_starts || kind != Some(NoTakeover::StartsFailed);
+    // With all nodes in reach nothing else would say so before it matters.
+    let is_complete = detail.in_reach.is_some_and(|in_reach| in_reach >= detail.voters);
+    if is_complete && detail.standby.is_none() && detail.pause.is_none() {
+        detail.standby_told.iter().filter(|_| is_news(obstacle)).for_each(|standby| add(false, standby.clone()));
+    }
+    // In a pause they keep their votes on purpose.
+    if is_complete && detail.pause.is_none() {
+        let kind_on = |node: &str| Some(supervisor.members()?.why_no_takeover(node)?.kind);
+        let lacking = reserve(now, supervisor).unwrap_or_default().lacking;
+        let others = lacking
+            .iter()
+            .filter(|of| of.node != detail.node && (of.what != Lack::Takeover || is_news(kind_on(&of.node))));
+        others.for_each(|of| add(false, format!("{} {}", of.node, of.in_words())));
+    }
+    unknown_standbys(now, supervisor, detail).into_iter().for_each(|unknown| add(false, unknown));
+    troubles
 }
 
 /// "2 of 3 votes, without a: no other node may fail now"

@@ -396,6 +396,7 @@ impl Heard {
 fn with_unfit(list: List, unfit: &Unfit) -> List {
     let vote = unfit.vote.as_ref().map(|why| sentences::encode(NO_VOTE, why));
     let takeover = unfit.takeover.as_ref().map(|why| sentences::encode(NO_TAKEOVER, why));
+    let list = list.with_flag("reaches_network", unfit.reaches_network);
     let texts = [
         ("no_vote", &vote),
         ("no_takeover", &takeover),
@@ -417,6 +418,7 @@ fn unfit(list: &List) -> Unfit {
         vote: list.str("no_vote").map(|text| cleaned(sentences::decode(NO_VOTE, text))),
         takeover: list.str("no_takeover").map(|text| cleaned(sentences::decode(NO_TAKEOVER, text))),
         needs_primary: list.flag("needs_primary"),
+        reaches_network: list.flag("reaches_network"),
         script: list.str("script").map(clean),
         parts: list.str("parts").map(clean),
         trouble: list.str("trouble").map(clean),

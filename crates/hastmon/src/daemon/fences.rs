@@ -3,13 +3,16 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
+use hastmon_core::config::{Part, Program, Resource};
 use hastmon_core::daemon::{Daemon, Input};
 use hastmon_core::supervisor::Supervisor;
+use hastmon_parts::address::Address;
 use tokio::sync::{mpsc, oneshot};
 
 use super::News;
 use crate::fence;
 use crate::os::realtime::Starter;
+use crate::os::thread;
 use crate::resolver::Resolver;
 
 pub(super) struct Fences {
@@ -39,7 +42,10 @@ impl Fences {
         let (stops, stop) = oneshot::channel();
         self.called.insert((resource.name.clone(), node.clone()), stops);
         tokio::task::spawn_local(async move {
-            let cut_off = fence::why_cut_off(&ways, &resolver).await;
+            let cut_off = match fence::why_cut_off(&ways, &resolver).await {
+                None => why_no_link(&resource).await,
+                why => why,
+            };
             let is_called = cut_off.is_none();
             let looked = Input::FenceLooked { resource: resource.name.clone(), node: node.clone(), cut_off };
             let _ = news.send(News::Input(looked)).await;
@@ -55,4 +61,18 @@ impl Fences {
     pub(super) fn end(&mut self, resource: String, node: String) {
         let _ = self.called.remove(&(resource, node)).map(|stop| stop.send(()));
     }
+}
+
+/// Of two hosts: why the interface for an `address` of the resource has no link. This is checked at the moment of the
+/// call, because the last `status` or check of the parts may be older than the fault.
+async fn why_no_link(resource: &Resource) -> Option<String> {
+    let (Program::Parts(parts), 2) = (&resource.exec, resource.nodes.len()) else { return None };
+    // Such a part may bring the interface up when it starts.
+    let may_raise_link = |part: &Part| matches!(part, Part::Exec(_) | Part::Ocf { .. } | Part::Unit(_));
+    let addresses = parts.iter().take_while(|part| !may_raise_link(part)).filter_map(|part| match part {
+        Part::Address { address, prefix, interface } => Some(Address::new(*address, *prefix, interface.clone())),
+        _ => None,
+    });
+    let addresses: Vec<Address> = addresses.collect();
+    thread::run("interfaces", move || addresses.iter().find_map(Address::link_trouble)).await.ok()?
 }

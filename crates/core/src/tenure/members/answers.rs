@@ -4,7 +4,7 @@ use alloc::string::String;
 
 use super::Members;
 use super::member::Member;
-use crate::config::Resource;
+use crate::config::{Address, Resource};
 use crate::fence::{Testimony, Witness};
 use crate::fitness::{NoTakeover, Unfit};
 use crate::pause::Pause;
@@ -21,6 +21,11 @@ impl Members {
     /// The nodes in reach, each with its last answer.
     pub(crate) fn answers(&self) -> impl Iterator<Item = (&str, &Heard)> {
         self.list.iter().filter_map(|member| member.node.as_deref().zip(member.heard.as_ref()))
+    }
+
+    /// The configured addresses of the nodes in reach.
+    pub(crate) fn connected_addresses(&self) -> impl Iterator<Item = &Address> {
+        self.list.iter().filter(|member| member.heard.is_some()).map(|member| &member.address)
     }
 
     pub(crate) fn heard_of(&self, node: &str) -> Option<&Heard> {

@@ -7,6 +7,7 @@
 use alloc::vec::Vec;
 
 use super::{Candidacy, Member, Members};
+use crate::eligibility::Eligibility;
 use crate::pair::is_pair;
 use crate::tenure::base::Base;
 use crate::time::{Duration, Instant};
@@ -15,6 +16,10 @@ use crate::wire::peer::{Heard, Said};
 
 /// What a node has said of its vote counts for so many heartbeats. While votes matter it is asked at each of them.
 const FRESH_BEATS: u32 = 2;
+
+/// How long a failback waits for the first check of the parts and of the clients' network. A check that gives no
+/// result must not prevent it for ever.
+const CHECK_PATIENCE: Duration = Duration::from_secs(30);
 
 impl Member {
     /// What it has said last, while that counts.
@@ -77,8 +82,9 @@ impl Members {
     pub(super) fn claim_from_holder(&mut self, now: Instant, base: &mut Base) {
         // Some scripts never say that it does not run.
         let may_start = base.has_status() && matches!(base.state, State::Stopped | State::Unknown) && !base.is_paused();
-        // Nor is an original stopped for a copy that lags behind it.
-        let may_start = may_start && base.not_ready.is_none();
+        // A healthy service is not stopped for a node that fails the eligibility test, or may be about to.
+        let is_checking = base.host.is_checking && now.since(self.began) < CHECK_PATIENCE;
+        let may_start = may_start && !is_checking && base.eligibility() == Eligibility::Eligible;
         let pause = base.heartbeat() * 3 / 4;
         let is_early = |candidacy: &Candidacy| candidacy.claimed_at.is_some_and(|at| now.since(at) < pause);
         if self.role != Role::Primary || self.has_held || !may_start || self.candidacy.as_ref().is_none_or(is_early) {
@@ -88,6 +94,7 @@ impl Members {
             && let Some(holder) = self.holder(now, base)
         {
             holder.say(base, Said::Outranks);
+            base.has_passed_test = true;
             self.candidacy.iter_mut().for_each(|candidacy| candidacy.claimed_at = Some(now));
         }
     }

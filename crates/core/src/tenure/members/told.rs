@@ -6,6 +6,7 @@ use alloc::vec::Vec;
 
 use super::Members;
 use super::member::{Link, Member, OTHER_NODES};
+use crate::eligibility::is_eligible_peer;
 use crate::fitness::{NoTakeover, Unfit};
 use crate::lease::Refusal;
 use crate::tenure::base::Base;
@@ -93,6 +94,9 @@ impl Members {
                 let why = heard.unfit.script.as_ref().map_or(String::new(), |why| format!(" ({why})"));
                 Some(format!("the resource is {} on {node}{why}", heard.state))
             }
+            Some(Heard { unfit: Unfit { takeover: Some(why), .. }, .. }) if why.kind.fails_eligibility() => {
+                Some(format!("{node} cannot run it: {why}"))
+            }
             Some(_) => None,
         }
     }
@@ -107,10 +111,12 @@ impl Members {
 
     /// Whether a node in reach would take the resource over if it were given up here.
     pub(crate) fn has_standby(&self) -> bool {
-        self.list
-            .iter()
-            .filter_map(|member| member.heard.as_ref())
-            .any(|heard| heard.unfit.would_follow() && (heard.role, heard.state) == (Role::Secondary, State::Stopped))
+        self.list.iter().filter_map(|member| member.heard.as_ref()).any(is_eligible_peer)
+    }
+
+    /// Whether another node runs the resource, or would take it over.
+    pub(crate) fn has_alternative(&self) -> bool {
+        self.has_standby() || self.primary_answered().is_some()
     }
 
     /// The secondary to hand the resource over to when the operator names none: the best of those that are ready, if any is.

@@ -16,6 +16,8 @@ pub(crate) struct Host {
     pub(crate) checks: BTreeMap<u64, String>,
     /// The resources that run here.
     pub(crate) running: BTreeSet<String>,
+    /// The resources whose `start` fails here.
+    pub(crate) cannot_start: BTreeSet<String>,
     /// What guardians have called.
     pub(crate) hooks: Vec<Hook>,
     /// This hook takes so long.
@@ -206,6 +208,9 @@ impl Net {
     }
 
     fn script(&mut self, at: usize, name: &str, hook: Hook) -> Exit {
+        if hook == Hook::Start && self.nodes[at].host.cannot_start.contains(name) {
+            return Exit::Code(1);
+        }
         let running = &mut self.nodes[at].host.running;
         let mut script = Script { runs: running.remove(name), ..Script::GOOD };
         let exit = script.exit_of(hook);

@@ -1,0 +1,117 @@
+//! The eligibility test: whether this node may become primary. [`check`] is the only place for such conditions.
+//!
+//! | Who asks | Where |
+//! |---|---|
+//! | takeover and cold start | `why_stay_secondary` in `supervisor/takeover.rs` |
+//! | `role primary` on a standby | `why_primary_deferred` in `supervisor/turn.rs` |
+//! | `failback`, `role_on_start primary`, a role restored after a pause | `why_withdraw` in `tenure/primary.rs` |
+//! | asking a healthy primary for the lease | `claim_from_holder` in `tenure/members/free.rs` |
+//! | fencing the other one of two hosts | `why_unfit_to_fence` in `supervisor/fencing.rs` |
+//! | `status`, `explain` and `--probe` | `standby` in `supervisor/standby.rs` |
+//!
+//! A standby sends the result with every heartbeat reply. A primary reads it for a switchover or a drill
+//! (`why_not_ready` in `tenure/members/told.rs`) and before it gives the resource up ([`is_eligible_peer`]).
+//! Only `role --force primary` skips the test. A primary that restarts its own resource is not tested again.
+
+use alloc::string::{String, ToString as _};
+
+use crate::failures::Failure;
+use crate::fitness::NoTakeover;
+use crate::hooks::{Exit, Outcome};
+use crate::reason::Reason;
+use crate::types::{Role, State};
+use crate::wire::peer::Heard;
+
+/// The exit codes of a shell for a program that cannot be run or is not found.
+const NOT_RUNNABLE: [i32; 2] = [126, 127];
+
+/// The inputs of the test that outlive a role.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct HostFacts {
+    /// Why a part of the resource cannot work here.
+    pub(crate) parts: Option<String>,
+    /// Set while this node alone reaches no other node on the network of the resource's address.
+    pub(crate) network: Option<String>,
+    /// `parts` or `network` may be about to report a fault.
+    pub(crate) is_checking: bool,
+    /// The worker does not respond.
+    pub(crate) is_worker_silent: bool,
+    /// An operator has asked for `role primary` here.
+    pub(crate) by_operator: bool,
+}
+
+/// The inputs of the test that come from the resource's script in the current role.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct ScriptFacts<'a> {
+    /// A `status` has ended.
+    pub(crate) has_status: bool,
+    /// What the last `status` printed after `not ready: `.
+    pub(crate) not_ready: Option<&'a str>,
+    /// A call for which [`shows_broken_script`] holds.
+    pub(crate) broken: Option<&'a Failure>,
+}
+
+/// The result of the test.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Eligibility {
+    /// This includes a node whose `status` answers "cannot tell": many init scripts never exit with 1.
+    Eligible,
+    /// The first `status` has not ended. The node may win an election, and is tested again before `start`.
+    Pending,
+    /// A start would probably fail. Nothing is stopped or fenced for this node, and an eligible node goes first.
+    /// If there is none, it tries anyway: the resource is down, and the diagnosis may be wrong.
+    LastResort(Reason<NoTakeover>),
+    /// A start could succeed and do harm, for example by serving a stale copy of the data.
+    Barred(Reason<NoTakeover>),
+}
+
+/// The test. Conditions that bar a node come first, so that a milder one cannot hide them.
+pub(crate) fn check(host: &HostFacts, script: ScriptFacts<'_>) -> Eligibility {
+    if let Some(why) = script.not_ready {
+        let why = Reason::new(NoTakeover::NotReady, why);
+        // On the last node, `role primary` is the operator's decision to go on with a stale copy.
+        return if host.by_operator { Eligibility::LastResort(why) } else { Eligibility::Barred(why) };
+    }
+    if host.is_worker_silent {
+        return Eligibility::LastResort(Reason::new(NoTakeover::WorkerSilent, ""));
+    }
+    if let Some(failure) = script.broken {
+        return Eligibility::LastResort(Reason::new(NoTakeover::BrokenScript, failure.to_string()));
+    }
+    if let Some(why) = host.parts.as_deref().or(host.network.as_deref()) {
+        return Eligibility::LastResort(why.into());
+    }
+    if script.has_status { Eligibility::Eligible } else { Eligibility::Pending }
+}
+
+impl Eligibility {
+    /// Why the node fails the test.
+    pub(crate) fn reason(self) -> Option<Reason<NoTakeover>> {
+        self.veto(|| true)
+    }
+
+    /// Why the node must not become primary now. `has_alternative`: another node runs the resource, or would.
+    pub(crate) fn veto(self, has_alternative: impl FnOnce() -> bool) -> Option<Reason<NoTakeover>> {
+        match self {
+            Self::Eligible | Self::Pending => None,
+            Self::LastResort(why) => has_alternative().then_some(why),
+            Self::Barred(why) => Some(why),
+        }
+    }
+}
+
+/// Whether a failed call shows that the script cannot do its work at all.
+pub(crate) fn shows_broken_script(failure: &Failure) -> bool {
+    let is_not_runnable = matches!(failure.outcome, Outcome::Ended(Exit::Code(code)) if NOT_RUNNABLE.contains(&code));
+    failure.outcome.shows_broken_script(failure.hook) || (failure.is_of_status() && is_not_runnable)
+}
+
+/// Whether another node reports that it passes the test and would take over a resource that is given up.
+pub(crate) fn is_eligible_peer(heard: &Heard) -> bool {
+    // A standby reports `Unknown` before its first `status`, and after a `stop` that succeeded but is not confirmed.
+    let is_idle = heard.state == State::Stopped || (heard.state == State::Unknown && heard.unfit.script.is_some());
+    heard.role == Role::Secondary && is_idle && heard.unfit.would_follow()
+}
+
+#[cfg(test)]
+mod tests;
