@@ -436,8 +436,9 @@ fn a_node_whose_file_differs_is_named_with_the_setting_until_it_has_the_same() {
             &Said::Beat { seq: 2, state: State::Run, voters: 0, ask: None, shared, pause: None, votes_kept: 0 },
         );
     };
-    let other =
-        ours.iter().map(|(name, value)| (name.to_string(), if name == "lease" { "9s" } else { value }.to_string()));
+    let other = ours
+        .iter()
+        .map(|(name, value)| (name.to_string(), if name.starts_with("lease") { "9s" } else { value }.to_string()));
     tell(&mut bench, Some(crate::config::Shared::told(other)));
     assert_eq!(bench.line("configuration").as_deref(), Some("lease is 3s here and 9s on b"));
     tell(&mut bench, None);
