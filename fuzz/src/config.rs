@@ -1,16 +1,16 @@
-//! Any bytes as a configuration: diagnostics or a configuration that can be written down and read again.
+//! Fuzz target: any bytes yield either diagnostics or a configuration that survives a dump and reload.
 
 use hastmon_core::config::{Config, MAX_FILE_LEN, NodeName, Secret, Severity, Shared, decode, load};
 
-/// This node has its full name in sections, or its short one.
+/// Node names: one short, one with a domain.
 const NODES: [&str; 2] = ["a", "b.example.org"];
-/// A secret that stands nowhere by chance.
+/// A secret that is unlikely to appear by chance.
 const SECRET: &str = "hunter2";
 
-/// The file of a configuration, as one of two nodes reads it.
+/// Loads the bytes as a configuration file for one of two nodes.
 pub fn config(data: &[u8]) {
     let text = decode(data);
-    // Both at once would take twice as long, and find no more.
+    // Using both nodes would take twice as long and find nothing more.
     let node = NODES[data.len() % NODES.len()];
     read(&text, &NodeName::new(node).expect("a valid name"));
 }
@@ -38,7 +38,7 @@ fn read(text: &str, node: &NodeName) {
     if text.matches(SECRET).count() == 1 && keys.any(holds_secret) {
         assert!(!shown.contains(SECRET) && !dump.contains(SECRET), "a secret is shown");
     }
-    // What many resources inherit is written out for each of them.
+    // A dump can be too long to load, because inherited settings are repeated for each resource.
     if dump.len() > MAX_FILE_LEN {
         return;
     }
@@ -46,23 +46,23 @@ fn read(text: &str, node: &NodeName) {
     let faults: Vec<_> = again.diagnostics.iter().map(|diagnostic| diagnostic.render("dump", &dump)).collect();
     let Some(mut again) = again.config else { panic!("{}\n{dump}", faults.join("\n")) };
     assert_eq!(again.dump(), dump);
-    // What a file says for all nodes cannot be told from a dump, which is of one of them.
+    // A dump describes one node, so the fields derived from the whole file cannot be compared.
     again.resources.iter_mut().for_each(forget_file);
     assert_eq!(again, masked(config), "{dump}");
 }
 
-/// Control characters but newlines and tabs, and what changes the order of a line.
+/// Whether `c` is a control character other than newline or tab, or changes the text direction.
 fn obeyed_by_a_terminal(c: char) -> bool {
     (c.is_control() && c != '\n' && c != '\t')
         || matches!(c, '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
-/// What is about the file.
+/// Clears the fields that are derived from the whole file.
 fn forget_file(resource: &mut hastmon_core::config::Resource) {
     (resource.shared, resource.called, resource.others) = (Shared::default(), Vec::new(), Vec::new());
 }
 
-/// The configuration as a dump has it.
+/// The configuration as it is after a dump and reload: secrets masked, file-derived fields cleared.
 fn masked(mut config: Config) -> Config {
     config.resources.iter_mut().for_each(forget_file);
     for key in config.resources.iter_mut().filter_map(|resource| resource.key.as_mut()) {

@@ -1,11 +1,11 @@
-//! A main daemon among hostile callers, and a process around it that does what it is told and tells no lies. What must hold whatever they say:
+//! Fuzz target: a daemon in legacy mode with hostile clients. The harness executes its actions faithfully. Invariants:
 //!
-//! - nobody changes a role over the network but by a signed request, by the handshake of a primary, and by enough complaints of friends; nobody
-//!   becomes primary but by the first and the last of these, and with a key not without having it;
-//! - who is in no `friends` and no `remote` gets a refusal and changes nothing;
-//! - every connection is answered, closed or handed over, once, and few wait for that;
-//! - a resource has one worker at a time, in its role or told to end, and only a worker that lives is told anything;
-//! - what one message causes is bounded, and the answer to it fits its frame;
+//! - over the network, a role changes only by a signed request, a primary's handshake or enough complaints from
+//!   friends; only the first and the last can make a node primary, and if a key is configured they require it;
+//! - a client that is not in `friends` or `remote` is refused and changes nothing;
+//! - every connection is answered, closed or handed over exactly once, and few are pending;
+//! - a resource has one worker at a time, in the resource's role or shutting down, and only live workers get requests;
+//! - the effects of one message are bounded, and its reply fits in a frame;
 //! - no secret is shown, and no deadline lies in the past.
 
 use std::collections::BTreeMap;
@@ -38,23 +38,23 @@ const FRIEND: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 0, 2, 3));
 const RESOLVED: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 0, 2, 4));
 const STRANGER: IpAddr = IpAddr::V4(Ipv4Addr::new(198, 51, 100, 66));
 const STRANGER6: IpAddr = IpAddr::V6(Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 0x66));
-/// The remote, as an IPv6 socket names it.
+/// The remote's address as an IPv6 socket reports it.
 const MAPPED: IpAddr = IpAddr::V6(Ipv4Addr::new(192, 0, 2, 2).to_ipv6_mapped());
 const PEERS: [IpAddr; 8] = [REMOTE, FRIEND, RESOLVED, STRANGER, STRANGER6, MAPPED, REMOTE, FRIEND];
 
 const STEPS_MS: [u64; 8] = [0, 1, 100, 500, 1_000, 2_000, 10_000, 120_000];
-/// Steps of one run: longer ones find nothing that this many do not.
+/// Maximum steps of one run. Longer runs find nothing new.
 const MAX_STEPS: usize = 400;
-/// What a call may want done for each resource, and besides.
+/// Maximum actions of one call, for each resource and for the daemon itself.
 const MAX_ACTIONS: usize = 16;
-/// Steps that the way to the end may take: two workers for each resource, and the pauses between them.
+/// Maximum steps of the shutdown: two workers for each resource, and the pauses between them.
 const MAX_LAST_STEPS: usize = 20;
-/// Callers on the control socket that may wait for one reload.
+/// Maximum number of control socket clients waiting for one reload.
 const MAX_RELOAD_CALLERS: usize = 16;
-/// The daemon as a text for debugging: more is a leak.
+/// Maximum size of the daemon's debug output. More indicates a leak.
 const MAX_DEBUG_BYTES: usize = 256 << 10;
 
-/// The first byte says whether there is a key, or that there is a lease; the others are steps.
+/// The first byte selects lease mode, or whether there is a key. The other bytes are steps.
 pub fn daemon(data: &[u8]) {
     if let Some((&super::lease::MARK, data)) = data.split_first() {
         return super::lease::daemon(data);
@@ -70,7 +70,7 @@ pub fn daemon(data: &[u8]) {
     world.leave();
 }
 
-/// The configurations without and with a key, the first in force and the others to be loaded later.
+/// The configurations with or without a key. The first is in effect at the start; the others are for reloads.
 fn configs(with_key: bool) -> &'static [Config] {
     static CONFIGS: [OnceLock<Vec<Config>>; 2] = [OnceLock::new(), OnceLock::new()];
     CONFIGS[usize::from(with_key)].get_or_init(|| {
@@ -103,10 +103,10 @@ struct Worker {
     told_to_end: bool,
 }
 
-/// A connection that waits for the daemon to do something.
+/// A connection that waits for the daemon's response.
 struct Open {
     peer: Option<IpAddr>,
-    /// Signed with the key, where there is one.
+    /// The request is signed with the key, or no key is configured.
     is_proven: bool,
     resource: Option<String>,
 }
@@ -121,10 +121,10 @@ struct World {
     open: BTreeMap<ConnId, Open>,
     workers: BTreeMap<WorkerId, Worker>,
     guardians: Guardians,
-    /// Tokens that were given to somebody, and the one that somebody presents now.
+    /// The tokens that the daemon has issued.
     tokens: Vec<(ConnId, [u8; 16])>,
     presented: Option<[u8; 16]>,
-    /// Connections with originals, and those of them that are served, by resource.
+    /// Connections to legacy nodes.
     links: Vec<(WorkerId, SessionId)>,
     served: BTreeMap<String, (WorkerId, SessionId)>,
     /// The configuration is being read.
@@ -132,7 +132,7 @@ struct World {
     is_resolved: bool,
     is_stopping: bool,
     exited: bool,
-    /// Complaints that count, by resource.
+    /// The times of valid complaints, by resource.
     heard: BTreeMap<String, Vec<Instant>>,
 }
 
@@ -232,7 +232,7 @@ impl World {
         }
     }
 
-    /// A request that makes sense, but for what is in it.
+    /// A well-formed request with arbitrary contents.
     fn request(&self, input: &mut Input<'_>) -> Request {
         let resource = input.one_of(&RESOURCES).unwrap_or_default().to_string();
         match input.byte() % 9 {
@@ -256,7 +256,7 @@ impl World {
         }
     }
 
-    /// A request as a list: not signed, signed badly, or signed well for the connection that comes next.
+    /// Encodes a request: unsigned, with an invalid signature, or validly signed for the next connection.
     fn written(&self, input: &mut Input<'_>, request: &Request) -> List {
         let how = input.byte() % 4;
         let (peer, local) = ends(input.one_of(&PEERS).unwrap_or(STRANGER));
@@ -275,7 +275,7 @@ impl World {
         }
     }
 
-    /// Somebody on the network says something.
+    /// Delivers a message from a network client.
     fn hear(&mut self, input: &mut Input<'_>, message: List) {
         let ip = input.one_of(&PEERS).unwrap_or(STRANGER);
         let (peer, local) = ends(ip);
@@ -287,7 +287,7 @@ impl World {
         let has_key = self.with_key && is_signed;
         let is_proven = !self.with_key || is_signed;
 
-        // What is due anyway is not the message's doing.
+        // Run due timers first, so that their effects are not attributed to the message.
         self.tell(DaemonInput::Timer);
         let resource = request.as_ref().and_then(resource_of);
         let is_heard = is_proven && resource.as_ref().is_some_and(|resource| self.is_friend(resource, ip));
@@ -336,7 +336,7 @@ impl World {
         }
     }
 
-    /// hastmonctl says something.
+    /// Delivers a request from hastmonctl.
     fn operate(&mut self, input: &mut Input<'_>) {
         let request = self.request(input);
         let message = if input.flag() { input.list() } else { request.encode(Via::ControlSocket) };
@@ -362,7 +362,7 @@ impl World {
         input.one_of(&known).unwrap_or_else(|| WorkerId(input.byte().into()))
     }
 
-    /// Something comes over a connection with an original.
+    /// Delivers an event on a connection to a legacy node.
     fn hear_original(&mut self, input: &mut Input<'_>) {
         let Some((id, link)) = input.one_of(&self.links) else { return };
         let (state, seq) = (input.one_of(&State::ALL).unwrap_or_default(), input.byte().into());
@@ -377,7 +377,7 @@ impl World {
         self.tell(DaemonInput::Original(id, said));
     }
 
-    /// Whether it had something to say.
+    /// Delivers a worker's next message. Returns whether it had one.
     fn hear_guardian(&mut self, id: WorkerId, code: Option<i32>) -> bool {
         match self.guardians.hear(self.now, id, code) {
             Some(DaemonInput::WorkerExited(id, exit)) => self.finish_worker(id, exit),
@@ -387,7 +387,7 @@ impl World {
         true
     }
 
-    /// A worker does all that it was told, or dies. Nobody becomes primary by that.
+    /// Lets a worker finish all its work, or die. This must not make the node primary.
     fn end_worker(&mut self, input: &mut Input<'_>) {
         let id = self.some_worker(input);
         let exit = match input.byte() % 8 {
@@ -428,7 +428,7 @@ impl World {
         }
     }
 
-    /// Something happens that is no message: roles stay as they are.
+    /// Passes an input to the daemon and checks that only inputs that may change a role do so.
     fn tell(&mut self, input: DaemonInput) {
         let may_change = !matches!(
             input,
@@ -471,7 +471,7 @@ impl World {
         self.daemon.resources().iter().map(Supervisor::settings).find(|settings| settings.name == name)
     }
 
-    /// By our own reading of the configuration.
+    /// Whether `ip` is allowed for the resource, computed independently of the daemon.
     fn is_friend(&self, name: &str, ip: IpAddr) -> bool {
         let Some(settings) = self.settings(name) else { return false };
         let in_its_list = |text: &str| settings.friends.iter().any(|friend| friend.text == text);
@@ -494,7 +494,7 @@ impl World {
             .is_some_and(|heard| heard.iter().filter(counts).count() > settings.complaint_count as usize)
     }
 
-    /// Does what the daemon wants, and checks that it may want it.
+    /// Executes the daemon's actions and checks that each is allowed.
     fn carry_out(&mut self, actions: Vec<Action>) {
         assert!(actions.len() <= MAX_ACTIONS * (RESOURCES.len() + 1), "{} actions", actions.len());
         for action in actions {
@@ -547,7 +547,7 @@ impl World {
                 }
                 Action::Adopt | Action::Deadline(..) | Action::CountStatus(..) | Action::Original(..) => {}
                 Action::Event(_, event) => check_event(&event),
-                // It is not told more in fact.
+                // Needs no action in this harness.
                 Action::Leave => {}
                 Action::Exit => {
                     assert!(self.is_stopping && self.workers.is_empty());
@@ -574,7 +574,7 @@ impl World {
         worker.told_to_end = is_ending;
     }
 
-    /// What must hold after each step.
+    /// Checks the invariants that must hold after each step.
     fn check(&self) {
         let (local, waiting): (Vec<_>, Vec<_>) = self.open.values().partition(|open| open.peer.is_none());
         assert!(waiting.len() <= MAX_HALF_OPEN * self.daemon.resources().len(), "{} connections wait", waiting.len());
@@ -586,7 +586,7 @@ impl World {
         let deadline = self.daemon.next_deadline();
         assert!(deadline.is_none_or(|deadline| deadline > self.now), "{deadline:?} is not after {:?}", self.now);
         for worker in self.workers.values().filter(|worker| !worker.told_to_end) {
-            // Only one that is told to end at once, to clean up, may play another role.
+            // Only a cleanup worker, which is told to exit at once, may have a different role.
             let role =
                 self.daemon.resources().iter().find(|one| one.settings().name == worker.resource).map(Supervisor::role);
             assert!(
@@ -618,19 +618,19 @@ impl World {
         self.last_id = id;
     }
 
-    /// In the end the daemon is told to stop, its workers end, and so does it.
+    /// Stops the daemon and checks that its workers and the daemon itself exit.
     fn leave(&mut self) {
         let debug = format!("{:?}", self.daemon);
         assert!(debug.len() <= MAX_DEBUG_BYTES, "{} bytes", debug.len());
         assert!(!debug.contains(SECRET), "a secret is shown");
         if !self.exited {
-            // Another one may have been asked for meanwhile.
+            // A second reload may have been requested meanwhile.
             self.fail_to_load();
             self.fail_to_load();
             self.is_stopping = true;
             self.tell(DaemonInput::Stop);
         }
-        // A worker may be needed to stop what another one has left.
+        // A new worker may be needed to stop what another one left running.
         for _ in 0..MAX_LAST_STEPS {
             if self.exited {
                 break;
@@ -638,7 +638,7 @@ impl World {
             if let Some((&id, worker)) = self.workers.first_key_value() {
                 assert!(worker.told_to_end, "{id:?} goes on");
                 while self.hear_guardian(id, None) {}
-                // It may wait for its next try of a `stop` that has failed.
+                // The worker may be waiting to retry a failed `stop`.
                 self.now = self.guardians.next_deadline(id).unwrap_or(self.now).max(self.now);
             } else {
                 self.now = self.daemon.next_deadline().expect("something to wait for");
@@ -675,7 +675,7 @@ fn snapshot(supervisor: &Supervisor) -> (String, Role, Option<WorkerId>) {
     (supervisor.settings().name.clone(), supervisor.role(), supervisor.worker())
 }
 
-/// What a stranger gets.
+/// Whether an action is part of refusing an unknown client.
 fn is_refusal(action: &Action, to: ConnId) -> bool {
     match action {
         Action::Reply { conn, keep, .. } => *conn == to && !keep,

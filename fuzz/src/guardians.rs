@@ -1,4 +1,5 @@
-//! The real guardians of a daemon. What they say waits until the fuzzer lets it be heard, and their hooks until it ends them.
+//! The real worker state machines of a daemon. The fuzzer decides when their messages are delivered and when their
+//! hooks exit.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -12,7 +13,7 @@ use hastmon_core::time::Instant;
 pub(super) struct Guardians(BTreeMap<WorkerId, Process>);
 
 struct Process {
-    /// `None`: it has exited.
+    /// `None` after the worker has exited.
     guardian: Option<Box<Guardian>>,
     has_lease: bool,
     runs: bool,
@@ -26,7 +27,7 @@ impl Guardians {
         self.0.keys().copied().collect()
     }
 
-    /// Does what concerns them.
+    /// Executes the daemon actions that concern workers.
     pub(super) fn carry_out(&mut self, now: Instant, action: &Action) {
         match action {
             Action::StartWorker { id, charge } => {
@@ -63,7 +64,8 @@ impl Guardians {
         self.0.remove(&id);
     }
 
-    /// What the daemon hears next of one. If nothing waits its oldest call ends: with this code, or as that of a script that works.
+    /// The next input for the daemon from one worker. If none is queued, its oldest hook run exits: with `code`, or
+    /// else as a working script would.
     pub(super) fn hear(&mut self, now: Instant, id: WorkerId, code: Option<i32>) -> Option<Input> {
         let process = self.0.get_mut(&id)?;
         process.tell(now, id, guardian::Input::Timer);

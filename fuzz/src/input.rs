@@ -1,8 +1,8 @@
-//! Takes decisions off the front of a fuzzer's bytes. Never fails: when the bytes are used up, everything is 0.
+//! Reads choices from the front of the fuzzer's bytes. Never fails: once the bytes are used up, every value is 0.
 
 use hastmon_core::wire::nv::{List, Value};
 
-/// Names that mean something in a message, without the numbers that some of them end with.
+/// Field names of protocol messages, without their numeric suffixes.
 const WORDS: [&str; 30] = [
     "resource",
     "priority",
@@ -35,7 +35,7 @@ const WORDS: [&str; 30] = [
     "changes",
     "stuck_ms",
 ];
-/// Those of protocol 1, in lists of their own: the numbers in the corpus choose among the others.
+/// Field names of protocol 1. They have their own list, because the corpus indexes into `WORDS`.
 const PEER_WORDS: [&str; 27] = [
     "protocol_least",
     "protocol_most",
@@ -65,12 +65,12 @@ const PEER_WORDS: [&str; 27] = [
     "state",
     "priority",
 ];
-/// What such a name may end with.
+/// Numeric suffixes of field names.
 const NUMBERS: [&str; 8] = ["", "0", "1", "2", "10", "0.0", "0.1", "1.0"];
-/// Pairs in a list that is made of words.
+/// Maximum number of pairs in a generated list.
 const MAX_PAIRS: u8 = 40;
 
-/// The bytes that are left.
+/// The remaining fuzzer bytes.
 pub(super) struct Input<'a>(&'a [u8]);
 
 impl<'a> Input<'a> {
@@ -104,12 +104,12 @@ impl<'a> Input<'a> {
         self.byte() & 1 == 1
     }
 
-    /// From 0 to `end`, without `end`; 0 when that is 0.
+    /// A number in `0..end`; 0 if `end` is 0.
     pub(super) fn below(&mut self, end: usize) -> usize {
         usize::from(self.byte()).checked_rem(end).unwrap_or(0)
     }
 
-    /// One of some; none of none.
+    /// One element of `some`; `None` if it is empty.
     pub(super) fn one_of<T: Copy>(&mut self, some: &[T]) -> Option<T> {
         let at = self.below(some.len());
         some.get(at).copied()
@@ -123,13 +123,13 @@ impl<'a> Input<'a> {
         u64::from_le_bytes(self.array())
     }
 
-    /// A text with its length before it.
+    /// A length-prefixed text.
     pub(super) fn text(&mut self) -> String {
         let size = usize::from(self.byte());
         String::from_utf8_lossy(self.bytes(size)).into_owned()
     }
 
-    /// A list whose names mean something and whose values may be of any type: what changed bytes of a whole message seldom are.
+    /// A list with real field names and values of any type. Mutating the bytes of a whole message rarely produces this.
     pub(super) fn list(&mut self) -> List {
         let mut list = List::new();
         for _ in 0..self.byte() % MAX_PAIRS {
@@ -141,7 +141,7 @@ impl<'a> Input<'a> {
         list
     }
 
-    /// The same with the words of protocol 1.
+    /// Like `list`, with the field names of protocol 1.
     pub(super) fn peer_list(&mut self) -> List {
         let mut list = List::new();
         for _ in 0..self.byte() % MAX_PAIRS {

@@ -1,10 +1,10 @@
-//! A worker and a main daemon that take part in the lease, among nodes that say anything, with numbers at their limits. What must hold:
+//! Fuzzes a worker and a daemon in lease mode, with peers that send arbitrary messages and extreme numbers. Invariants:
 //!
 //! - nothing overflows, and no deadline lies in the past;
-//! - `start` is asked of a primary alone, and only while it holds an epoch;
-//! - things are said only over connections that are up, answers go only to who has connected, each connection has its own number;
-//! - the highest epoch that a voter tells of never goes back, and no answer with a vote leaves before its record is written;
-//! - whatever was said, both come to their end.
+//! - only a primary runs `start`, and only while it holds an epoch;
+//! - messages are sent only on open connections, replies go only to connected peers, and connection ids are unique;
+//! - a voter's highest epoch never decreases, and no vote is sent before its record is written;
+//! - both can always shut down.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -37,22 +37,22 @@ mod worker;
 pub(super) use daemon::daemon;
 pub(super) use worker::worker;
 
-/// The first byte of what is meant for this file: it means nothing else to the targets `daemon` and `worker`.
+/// The first byte that selects lease mode in the targets `daemon` and `worker`.
 pub(super) const MARK: u8 = 0xfe;
 
 const START: Instant = Instant::from_nanos(1_000_000_000_000);
 const STEPS_MS: [u64; 8] = [0, 1, 100, 500, 1_000, 2_000, 10_000, 120_000];
 const MAX_STEPS: usize = 400;
-/// What one input may cause: a few actions for each node, and hooks that wait.
+/// Maximum actions for one input: a few for each node, plus queued hooks.
 const MAX_ACTIONS: usize = 200;
-/// Steps that the way to the end may take: seconds pass between the tries of `stop`, with heartbeats of 5 ms.
+/// Maximum steps of the shutdown. Retries of `stop` are seconds apart, while heartbeats may be 5 ms.
 const MAX_LAST_STEPS: usize = 10_000;
-/// Steps in which things take their course.
+/// Maximum steps of one fault-free phase.
 const MAX_FREE_STEPS: usize = 400;
 const NODES: [&str; 5] = ["b", "c", "a", "d", "x"];
 const RESOURCE: &str = "web";
 
-/// Configurations, the first in force at the start: neighbours differ by one node or by terms.
+/// The configurations; the first is in effect at the start. They differ in their nodes or their lease terms.
 fn configs() -> &'static [Config] {
     static CONFIGS: OnceLock<Vec<Config>> = OnceLock::new();
     CONFIGS.get_or_init(|| {
@@ -76,7 +76,7 @@ fn configs() -> &'static [Config] {
     })
 }
 
-/// A number, more often than not at a limit.
+/// An arbitrary number, often an extreme one.
 fn number(input: &mut Input<'_>) -> u64 {
     match input.byte() % 8 {
         0..=3 => input.byte().into(),
@@ -138,7 +138,7 @@ fn release(input: &mut Input<'_>, of: String) -> Release {
     Release { node: of, epoch: number(input), successor, reserve: span(input), was_held: input.flag() }
 }
 
-/// Any answer to the beat `asked`, whose question was of this round.
+/// An arbitrary reply to the heartbeat with sequence number `asked`, whose vote request had this `round`.
 fn heard(input: &mut Input<'_>, asked: u64, round: u64) -> Heard {
     let bound = input.flag().then(|| node(input));
     Heard {
@@ -173,7 +173,7 @@ fn state(input: &mut Input<'_>) -> State {
     input.one_of(&State::ALL).unwrap_or_default()
 }
 
-// No daemon has settings that ask for longer: a message would not carry it.
+// The terms are capped: no daemon can be configured with longer ones, and a message could not carry them.
 fn grant(input: &mut Input<'_>) -> Grant {
     let until = START + span(input);
     let epoch = number(input);

@@ -1,8 +1,8 @@
-//! What is done with the bytes of a fuzzer, one function for each target: bytes to what hastmon reads from others, and what must hold then.
+//! The fuzz targets, one function each. A target turns bytes into input that hastmon reads from outside and checks
+//! invariants.
 //!
-//! Each function returns or panics; a panic is a finding. Two programs share this file: the targets beside it, and an ordinary test
-//! (`crates/core/tests/corpus.rs`) that does the same with every file of `corpus`.
-//! Never reads a file, never decides which bytes are tried.
+//! A panic is a finding. This file is shared by the libFuzzer binaries and by an ordinary test
+//! (`crates/core/tests/corpus.rs`) that runs every file of `corpus`. It reads no files and generates no input itself.
 
 mod config;
 mod daemon;
@@ -24,10 +24,10 @@ pub use daemon::daemon;
 pub use wire::{frame, nv, peer, reply, request, session};
 pub use worker::worker;
 
-/// Does with the bytes of a fuzzer what it is named after.
+/// A fuzz target: runs one input.
 pub type Target = fn(&[u8]);
 
-/// All targets, with their names, which are those of their directories in `corpus`.
+/// All targets with their names, which are also their directory names in `corpus`.
 pub const TARGETS: [(&str, Target); 9] = [
     ("config", config),
     ("nv", nv),
@@ -40,10 +40,10 @@ pub const TARGETS: [(&str, Target); 9] = [
     ("worker", worker),
 ];
 
-/// The node that the machines of the targets `daemon` and `worker` run on.
+/// The local node name in the targets `daemon` and `worker`.
 const NODE: &str = "a";
 
-/// What a fuzzer made of a fixed text of ours, which is valid.
+/// Loads a fixed configuration text that is known to be valid.
 fn valid(text: &str) -> hastmon_core::config::Config {
     let node = hastmon_core::config::NodeName::new(NODE).expect("a valid name");
     let outcome = hastmon_core::config::load(text, &node);

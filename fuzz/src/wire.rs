@@ -1,4 +1,4 @@
-//! Any bytes as what goes over the wire: a value or an error, and a value survives its way to bytes and back.
+//! Fuzz targets for the wire formats: any bytes decode to a value or an error, and every value survives a round trip.
 
 use std::fmt::Debug;
 use std::net::SocketAddr;
@@ -15,7 +15,7 @@ use hastmon_core::wire::signature::{Algorithm, Signature};
 
 use super::input::Input;
 
-/// A list without its frame.
+/// Fuzzes a name-value list without its frame.
 pub fn nv(data: &[u8]) {
     match List::decode(data) {
         Ok(list) => {
@@ -29,7 +29,8 @@ pub fn nv(data: &[u8]) {
     assert_eq!(List::decode(&made.encode()), Ok(made));
 }
 
-/// The first byte chooses the limit, the second the pieces in which the others arrive: they say the same in one piece.
+/// Fuzzes framing. The first byte chooses the size limit, the second how the rest is fragmented. Fragmentation must not
+/// change the result.
 pub fn frame(data: &[u8]) {
     let mut input = Input::new(data);
     let limit = [NETWORK_LIMIT, CONTROL_LIMIT, 64, 0][input.below(4)];
@@ -39,7 +40,7 @@ pub fn frame(data: &[u8]) {
     let mut seed = pieces;
     let in_pieces = read_stream(stream, limit, |missing| {
         seed = seed.wrapping_mul(5).wrapping_add(17);
-        // What has arrived is less than what is asked for, often a single byte.
+        // Deliver short reads, often a single byte.
         if seed & 0x40 == 0 { 1 } else { missing.min(usize::from(seed)) }
     });
     assert_eq!(whole, in_pieces);
@@ -49,7 +50,7 @@ pub fn frame(data: &[u8]) {
     }
 }
 
-/// How a stream comes to its end.
+/// How a stream ends.
 #[derive(Debug, PartialEq, Eq)]
 enum End {
     Closed,
@@ -58,8 +59,8 @@ enum End {
     Malformed(DecodeError),
 }
 
-/// The messages of a stream, read as the daemon reads them (`MessageReader` in `crates/hastmon/src/net.rs`). `arrives` says how many of the
-/// bytes that are missing are there.
+/// Reads the messages of a stream as the daemon does (`MessageReader` in `crates/hastmon/src/net.rs`). `arrives`
+/// returns how many of the missing bytes are available.
 fn read_stream(mut stream: &[u8], limit: usize, mut arrives: impl FnMut(usize) -> usize) -> (Vec<List>, End) {
     let mut messages = Vec::new();
     let mut buffer: Vec<u8> = Vec::new();
@@ -92,7 +93,7 @@ fn read_stream(mut stream: &[u8], limit: usize, mut arrives: impl FnMut(usize) -
     }
 }
 
-/// A list without its frame, from bytes; and one made of the words of the protocol.
+/// Runs `check` on the bytes decoded as a list, and on a list generated from the protocol's field names.
 fn each_list(data: &[u8], check: impl Fn(&List)) {
     if let Ok(list) = List::decode(data) {
         check(&list);
@@ -100,7 +101,7 @@ fn each_list(data: &[u8], check: impl Fn(&List)) {
     check(&Input::new(data).list());
 }
 
-/// The first message of a connection.
+/// Fuzzes the first message of a connection.
 pub fn request(data: &[u8]) {
     each_list(data, |list| {
         let signature = Signature::decode(list);
@@ -123,7 +124,7 @@ pub fn request(data: &[u8]) {
     });
 }
 
-/// Nobody guesses a secret.
+/// Checks that a fuzzed signature never verifies, and that a correct one does.
 fn check_signature(signature: &Signature) {
     let client = SocketAddr::from(([192, 0, 2, 1], 40_000));
     let server = SocketAddr::from(([0x2001, 0xdb8, 0, 0, 0, 0, 0, 1], 8458));
@@ -136,7 +137,7 @@ fn check_signature(signature: &Signature) {
     }
 }
 
-/// What a primary and a secondary say to each other.
+/// Fuzzes the messages between a primary and a secondary in protocol 0.
 pub fn session(data: &[u8]) {
     each_list(data, |list| {
         survives(list, Heartbeat::decode, Heartbeat::encode);
@@ -144,7 +145,7 @@ pub fn session(data: &[u8]) {
     });
 }
 
-/// What is answered to set role, status and reload.
+/// Fuzzes the replies to role, status and reload requests.
 pub fn reply(data: &[u8]) {
     each_list(data, |list| {
         survives(list, RoleReply::decode, RoleReply::encode);
@@ -155,7 +156,7 @@ pub fn reply(data: &[u8]) {
     });
 }
 
-/// What nodes say to each other by protocol 1, and what a vote looks like on disk.
+/// Fuzzes the peer messages of protocol 1 and the on-disk vote record.
 pub fn peer(data: &[u8]) {
     let check = |list: &List| {
         survives(list, Hello::decode, Hello::encode);
@@ -177,7 +178,7 @@ pub fn peer(data: &[u8]) {
     }
 }
 
-/// A reply has no more entries than its message has room for.
+/// Checks that a reply has no more entries than its message has pairs.
 fn check_reply<T: PerResource + Debug>(list: &List) {
     match Reply::<T>::decode(list) {
         Ok(Reply::Entries(entries)) => {
@@ -189,7 +190,7 @@ fn check_reply<T: PerResource + Debug>(list: &List) {
     }
 }
 
-/// What decodes is the same after it was encoded and decoded again, and fits where it came from.
+/// Checks that a decoded value fits in a frame and survives encoding and decoding again.
 fn survives<T: Debug + PartialEq, E: Debug + PartialEq>(
     list: &List,
     decode: impl Fn(&List) -> Result<T, E>,

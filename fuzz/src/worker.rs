@@ -1,12 +1,15 @@
-//! A tenure with its guardian in each role, and a world around them that runs hooks and holds connections. What must hold whatever happens:
+//! Fuzz target: a role machine with its worker in legacy mode, in each role. The harness runs its hooks and holds its
+//! connections. Invariants:
 //!
-//! - one hook at a time, but for those that were sent KILL, of which there are few; nothing is sent to a hook that has ended;
-//! - `start` is asked of a primary alone, no more than `attempts` times in vain, never when it has begun to end, and never while a remote
-//!   has said that it runs the resource; a watchdog asks for nothing that touches the resource, and a secondary never for `start`;
-//! - a primary, and a secondary without a successor, ends only when `stop` has worked or the administrator knows that the resource may still run;
-//! - each remote has one connection or poll at a time, heartbeats are counted from 1, only a secondary is complained to;
-//! - told to end in a hurry, it ends within its budget, when KILL does its work;
-//! - what one input causes is bounded, and no deadline lies in the past.
+//! - one hook runs at a time, apart from a few that were sent KILL; no signal is sent to a hook that has exited;
+//! - only a primary runs `start`, with at most `attempts` failures, never during shutdown, and never while a remote
+//!   reports that it runs the resource; a witness runs no hook that touches the resource;
+//! - a primary, or a secondary without a successor, exits only after `stop` has succeeded or it has logged that the
+//!   resource may still run;
+//! - each remote has one connection or poll at a time, heartbeats are numbered from 1, and complaints go only to
+//!   secondaries;
+//! - an urgent shutdown finishes within its budget, provided that KILL works;
+//! - the effects of one input are bounded, and no deadline lies in the past.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::OnceLock;
@@ -26,20 +29,20 @@ use super::input::Input;
 use super::joined::{Action, Input as WorkerInput, Worker};
 
 const STEPS_MS: [u64; 8] = [0, 1, 100, 500, 1_000, 2_000, 10_000, 120_000];
-/// Steps of one run: longer ones find nothing that this many do not.
+/// Maximum steps of one run. Longer runs find nothing new.
 const MAX_STEPS: usize = 400;
-/// What one input may cause: the end of every hook that waits, when no more can be started, and a few actions for each remote.
+/// Maximum actions for one input: every queued hook failing when none can be started, plus a few for each remote.
 const MAX_ACTIONS: usize = MAX_WAITING + 40;
-/// The worker as a text for debugging: more is a leak.
+/// Maximum size of the worker's debug output. More indicates a leak.
 const MAX_DEBUG_BYTES: usize = 64 << 10;
-/// The most attempts that one of the settings allows.
+/// The highest `attempts` among the test settings.
 const MAX_ATTEMPTS: u32 = 3;
-/// Between two calls of `stop` at the end.
+/// The pause between two runs of `stop` during shutdown.
 const LAST_STOP_PAUSE: Duration = Duration::from_secs(1);
-/// Steps that the way to the end may take: as many as hooks may wait, and some.
+/// Maximum steps of the shutdown: the length of the hook queue, plus a margin.
 const MAX_LAST_STEPS: usize = 300;
 
-/// The first bytes say what the worker shall do; the others are steps. One byte means that it takes part in the lease.
+/// The first bytes set up the worker, and the others are steps. A special first byte selects lease mode.
 pub fn worker(data: &[u8]) {
     if let Some((&super::lease::MARK, data)) = data.split_first() {
         return super::lease::worker(data);
@@ -55,7 +58,7 @@ pub fn worker(data: &[u8]) {
     world.leave();
 }
 
-/// Settings of one resource, those at the start first.
+/// Alternative settings of one resource; the first are in effect at the start.
 fn settings() -> &'static [Resource] {
     static SETTINGS: OnceLock<Vec<Resource>> = OnceLock::new();
     SETTINGS.get_or_init(|| {
@@ -77,20 +80,20 @@ fn settings() -> &'static [Resource] {
     })
 }
 
-/// A process of the script that has not ended.
+/// A hook process that has not exited.
 struct Process {
     hook: Hook,
     was_killed: bool,
 }
 
 enum Link {
-    /// A primary's, on its way.
+    /// A primary's outbound connection that is being established.
     Connecting(Address),
-    /// A primary's, with the number of the last heartbeat and what the remote said last.
+    /// A primary's open connection, with the last heartbeat number and the remote's last reported state.
     Up(Address, u64, State),
-    /// A secondary's.
+    /// A secondary's inbound connection from a primary.
     Served,
-    /// A watchdog's.
+    /// A witness's poll of a remote.
     Poll(Address),
 }
 
@@ -99,9 +102,9 @@ struct World {
     role: Role,
     remotes: usize,
     now: Instant,
-    /// The numbers of all hooks that ran.
+    /// The ids of all hooks that have run.
     hooks: BTreeSet<u64>,
-    /// Of links that the worker numbers, and of those that the main daemon numbers.
+    /// The last link id assigned by the worker. `last_served` is the last one assigned by the daemon.
     last_link: u64,
     last_served: u64,
     processes: BTreeMap<u64, Process>,
@@ -111,7 +114,7 @@ struct World {
     starts_in_vain: u32,
     told_to_end: bool,
     has_no_successor: bool,
-    /// The resource may still run, and the administrator knows.
+    /// The worker has logged that the resource may still run.
     confessed: bool,
     state: State,
     farewell: Option<Farewell>,
@@ -185,7 +188,7 @@ impl World {
                 let some = settings();
                 let resource = some[input.below(some.len())].clone();
                 self.remotes = resource.remotes.len();
-                // A poll of a remote that goes is not waited for.
+                // Nothing waits for the poll of a remote that was removed.
                 let stays = |link: &Link| !matches!(link, Link::Poll(address) if !resource.remotes.contains(address));
                 self.links.retain(|_, link| stays(link));
                 self.tell(WorkerInput::Order(Order::Reconfigure(Box::new(resource))));
@@ -211,7 +214,7 @@ impl World {
         self.tell(WorkerInput::Order(Order::End { reason: "told to".into(), successor: hurry.then(|| "a".into()) }));
     }
 
-    /// A process of the script ends; or one that did long ago, or never was.
+    /// Reports the exit of a running hook, or of a stale or unknown one.
     fn end_hook(&mut self, input: &mut Input<'_>) {
         let alive: Vec<_> = self.processes.keys().copied().collect();
         let id = input.one_of(&alive).unwrap_or_else(|| input.byte().into());
@@ -238,7 +241,7 @@ impl World {
         input.one_of(&known).unwrap_or_else(|| SessionId(input.byte().into()))
     }
 
-    /// The other side of a connection says something, or the connection is gone.
+    /// Delivers a message on a connection, or its loss.
     fn hear(&mut self, input: &mut Input<'_>) {
         let link = self.some_link(input);
         let state = input.one_of(&State::ALL).unwrap_or_default();
@@ -310,7 +313,7 @@ impl World {
         }
     }
 
-    /// Does what the worker wants, and checks that it may want it.
+    /// Executes the worker's actions and checks that each is allowed.
     fn carry_out(&mut self, actions: Vec<Action>) {
         assert!(actions.len() <= MAX_ACTIONS, "{actions:?}");
         for action in actions {
@@ -342,7 +345,8 @@ impl World {
                 }
                 Action::Original(OriginalAction::AnswerHeartbeat { link, seq: _, state }) => {
                     assert!(matches!(self.links.get(&link), Some(Link::Served)));
-                    // That it does not run here is said only when it is so; of the other states, one that keeps a primary from starting.
+                    // Stopped may be reported only when it is true. Otherwise the reply must keep a primary from
+                    // starting.
                     assert!(state != State::Stopped || self.state == State::Stopped);
                 }
                 Action::Disconnect(link) => drop(self.links.remove(&link).expect("a connection that is open")),
@@ -387,7 +391,7 @@ impl World {
         self.processes.insert(id, Process { hook, was_killed: false });
     }
 
-    /// A remote that is connected has said one of these last.
+    /// Whether a connected remote last reported one of these states.
     fn is_elsewhere(&self, states: &[State]) -> bool {
         self.links.values().any(|link| matches!(link, Link::Up(_, _, said) if states.contains(said)))
     }
@@ -420,7 +424,7 @@ impl World {
                 self.confessed &= *new == State::Failed;
             }
             Event::MayStillRun => self.confessed = true,
-            // What a remote says later is no reason to stop again what has begun, if it only stops.
+            // A stopping remote blocks a new start, but does not abort one that has begun, so it is checked only here.
             Event::Starting { .. } => {
                 assert!(!self.is_elsewhere(&[State::Run, State::Starting, State::Stopping]), "{event}");
             }
@@ -442,7 +446,7 @@ impl World {
         self.farewell = Some(farewell);
     }
 
-    /// In the end it is told to end, every hook ends when it is sent KILL, and so does the worker.
+    /// Orders an urgent shutdown and checks that the worker exits in time. Hooks exit only when they are sent KILL.
     fn leave(&mut self) {
         let debug = format!("{:?}", self.worker);
         assert!(debug.len() <= MAX_DEBUG_BYTES, "{} bytes", debug.len());
@@ -452,7 +456,8 @@ impl World {
         self.end(true);
         let resource = self.worker.guardian.resource();
         let grace = TERM_GRACE + KILL_GRACE;
-        // What runs is ended first; then `stop` and what checks it, three times at most; then the farewell to the script.
+        // The running hook is terminated first; then `stop` and `status` run at most three times; then the script gets
+        // its last notification.
         let longest = settings().iter().map(|one| one.start_timeout.max(one.stop_timeout)).max().unwrap_or_default();
         let budget = longest
             + grace

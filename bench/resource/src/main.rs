@@ -1,6 +1,7 @@
-//! The exec script of the benchmarks, as a program that costs next to nothing: a resource is a file, and every call and change goes to the
-//! record of the laboratory, in the form of `crates/hastmon/tests/support/events.rs`, but to the nanosecond. It is called through a link
-//! `LAB/NODE/NAME`, which says where. Calls of `status`, and when they end, are in the record only while there is a file `LAB/trace`.
+//! The `exec` script of the benchmarks, written as a very cheap program. A resource is a file. Every run and state
+//! change is appended to the lab's event log, in the format of `crates/hastmon/tests/support/events.rs` but with
+//! nanoseconds. The program is run through a link `LAB/NODE/NAME`, which identifies the lab and node. `status` runs are
+//! logged only while the file `LAB/trace` exists.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
@@ -9,10 +10,10 @@ use std::process::ExitCode;
 
 use rustix::time::{ClockId, clock_gettime};
 
-/// An error in the benchmark's own machinery (EX_SOFTWARE), and not what a script says of its resource.
+/// The exit code for an error in the benchmark itself (`EX_SOFTWARE`), as opposed to a script result.
 const BROKEN: u8 = 70;
 
-/// That of the laboratory's record. Benchmarks take Linux; elsewhere this shall compile.
+/// The clock of the lab's event log. The benchmarks need Linux, and elsewhere this only has to compile.
 #[cfg(target_os = "linux")]
 const CLOCK: ClockId = ClockId::Boottime;
 #[cfg(not(target_os = "linux"))]
@@ -31,14 +32,14 @@ impl Place {
         Some(Self { lab: dir.parent()?.to_owned(), dir: dir.to_owned(), node })
     }
 
-    /// One line, in one write: others write to the same file.
+    /// Appends one line in a single write, because other processes write to the same file.
     fn log(&self, what: &str) -> io::Result<()> {
         let now = clock_gettime(CLOCK);
         let line = format!("{}{:09} {} {what} pid={}\n", now.tv_sec, now.tv_nsec, self.node, std::process::id());
         OpenOptions::new().append(true).open(self.lab.join("events"))?.write_all(line.as_bytes())
     }
 
-    /// The exit code of a call.
+    /// Runs a hook and returns its exit code.
     fn call(&self, event: &str, resource: &str, arguments: &str) -> io::Result<u8> {
         let file = self.dir.join("run").join(resource);
         if event == "status" {
@@ -75,7 +76,7 @@ fn main() -> ExitCode {
     match Place::of(program).map(|place| place.call(event, resource, &arguments)) {
         Some(Ok(code)) => ExitCode::from(code),
         Some(Err(error)) => {
-            // The daemon puts it into its log.
+            // The daemon logs standard error.
             _ = writeln!(io::stderr(), "{program}: {error}");
             ExitCode::from(BROKEN)
         }

@@ -1,8 +1,9 @@
-//! How long the codec and the configuration take: messages to bytes and back, and a file to a checked configuration. Measures, never fails on
-//! a time. `cargo bench -p hastmon-core --bench core`; `bench/run` puts the figures into its table.
+//! Benchmarks for encoding and decoding messages and for loading a configuration. They only measure and never fail on a
+//! time.
+//! Run `cargo bench -p hastmon-core --bench core`; `bench/run` puts the results into its table.
 
 fn main() {
-    // `cargo test --all-targets` runs benchmarks as well, to see that they can be built.
+    // `cargo test --all-targets` also runs benchmarks, to check that they build.
     #[cfg(test)]
     if std::env::args().any(|word| word == "--bench") {
         figures::main();
@@ -26,7 +27,7 @@ mod figures {
     use hastmon_core::wire::peer::{Heard, Said};
     use hastmon_core::wire::reply::{Entry, RemoteStatus, Reply, ResourceStatus, StatusReply, WorkerStatus};
 
-    /// Resources of a node that has many.
+    /// Number of resources in the large cases.
     const MANY: usize = 100;
 
     fn list_of(message: &[u8], version: Version, limit: usize) -> List {
@@ -40,7 +41,7 @@ mod figures {
         frame::encode(Version::V1, list, PLAINTEXT_LIMIT).unwrap()
     }
 
-    /// What a primary says to each other node at each heartbeat: that it runs, and that it asks for its vote again.
+    /// The heartbeat that a primary sends to each peer: its state and a request to renew the vote.
     fn beat() -> Said {
         let voters = Voters::new(["a", "b", "w"].map(str::to_owned)).digest();
         let ask = Ask {
@@ -57,7 +58,7 @@ mod figures {
         Said::Beat { seq: 1234, state: State::Run, voters, ask: Some(ask), shared: None, pause: None, votes_kept: 0 }
     }
 
-    /// What the other node answers.
+    /// The peer's reply to the heartbeat.
     fn heard() -> Heard {
         let voters = Voters::new(["a", "b", "w"].map(str::to_owned)).digest();
         Heard {
@@ -145,7 +146,7 @@ mod figures {
         });
     }
 
-    /// A file for three nodes, as the example that is delivered, with so many resources.
+    /// A configuration for three nodes, like the shipped example, with `resources` resources.
     fn file(resources: usize) -> String {
         let mut text =
             "heartbeat_interval 1\ntimeout 2\nkey {\n\talgorithm SHA256\n\tsecret \"put a long random text here\"\n}\n"
@@ -165,7 +166,7 @@ mod figures {
 
     fn configuration(criterion: &mut Criterion) {
         let mut group = criterion.benchmark_group("configuration");
-        // Otherwise a hundred samples of the longer one take more than their time.
+        // With the default mode, 100 samples of the larger case exceed the measurement time.
         group.sampling_mode(SamplingMode::Flat);
         let node = NodeName::new("nodeA").unwrap();
         for (name, resources) in [("1 resource", 1), ("100 resources", MANY)] {

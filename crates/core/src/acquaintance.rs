@@ -1,25 +1,26 @@
-//! Which address is whose, and who forgets whom: from what a file says on each of the nodes. It lists for a node the addresses of the others and
-//! not its own, so its own is the one that is left over. Where more than one is, nothing is said.
+//! Infers which address belongs to which node, and finds nodes that would refuse each other's connections. The
+//! configuration lists for each node the addresses of the others but not its own, so its own is the one left over. If
+//! several are left over, nothing is inferred.
 
 use alloc::collections::BTreeSet;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-/// A node of a resource.
+/// A node of a resource, with the peer addresses that it accepts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Acquainted {
-    /// Its name.
+    /// The node name.
     pub name: String,
-    /// The addresses in its `remote` and `friends`. Who calls from another one is refused.
+    /// The addresses in its `remote` and `friends`. Connections from other addresses are refused.
     pub knows: BTreeSet<String>,
 }
 
-/// The address of each node, where it follows from what they know of each other.
+/// The address of each node, where it can be inferred from the nodes' address lists.
 pub fn addresses(nodes: &[Acquainted]) -> Vec<Option<&str>> {
     let all: BTreeSet<&str> = nodes.iter().flat_map(|node| &node.knows).map(String::as_str).collect();
     let mut found: Vec<Option<&str>> = nodes.iter().map(|_| None).collect();
-    // Each round finds one at least, or is the last.
+    // Each round finds at least one address, or is the last.
     for _ in nodes {
         let before = found.clone();
         for (node, own) in nodes.iter().zip(&mut found).filter(|(_, own)| own.is_none()) {
@@ -27,7 +28,7 @@ pub fn addresses(nodes: &[Acquainted]) -> Vec<Option<&str>> {
                 all.iter().filter(|address| !node.knows.contains(**address) && !before.contains(&Some(**address)));
             *own = left.next().copied().filter(|_| left.next().is_none());
         }
-        // Two nodes that claim one address: neither has it for certain.
+        // If two nodes claim the same address, it is assigned to neither.
         let claimed = found.clone();
         for own in &mut found {
             *own = own.filter(|own| claimed.iter().filter(|other| **other == Some(*own)).count() == 1);
@@ -39,7 +40,7 @@ pub fn addresses(nodes: &[Acquainted]) -> Vec<Option<&str>> {
     found
 }
 
-/// Who would refuse whose calls, in sentences.
+/// One message for each case in which a node's connections would be refused.
 pub fn strangers(nodes: &[Acquainted]) -> Vec<String> {
     let addresses = addresses(nodes);
     let all: BTreeSet<&String> = nodes.iter().flat_map(|node| &node.knows).collect();
@@ -104,7 +105,7 @@ mod tests {
         for unclear in [
             // Every node lists all, itself included.
             &[("a", "1 2 3"), ("b", "1 2 3"), ("w", "1 2 3")][..],
-            // A host that only asks for the status is a friend of one of them.
+            // A host that only queries the status is a friend of one node.
             &[("a", "2 3 9"), ("b", "1 3"), ("w", "1 2")],
             // Two addresses of one node.
             &[("a", "2 3"), ("b", "1 3"), ("w", "11 2")],

@@ -1,11 +1,12 @@
-//! Counts complaints, and forgets those that are too old to count.
+//! Counts the complaints received within a time window.
 
 use alloc::collections::VecDeque;
 
 use crate::config::MAX_COMPLAINT_COUNT;
 use crate::time::{Duration, Instant};
 
-/// Complaints that are remembered: more than any `complaint_count` may ask for, and still little memory when a peer floods.
+/// Maximum number of stored complaints. It exceeds the highest allowed `complaint_count`, and it bounds memory use when
+/// a peer floods this node.
 pub const MAX_REMEMBERED: usize = MAX_COMPLAINT_COUNT as usize + 1;
 
 /// The times of the latest complaints.
@@ -15,7 +16,7 @@ pub struct Complaints {
 }
 
 impl Complaints {
-    /// Remembers a complaint.
+    /// Records a complaint.
     pub fn add(&mut self, now: Instant) {
         if self.times.len() == MAX_REMEMBERED {
             self.times.pop_front();
@@ -23,18 +24,18 @@ impl Complaints {
         self.times.push_back(now);
     }
 
-    /// How many there were within `interval` before `now`.
+    /// Returns the number of complaints within `interval` before `now`.
     pub fn within(&self, now: Instant, interval: Duration) -> u32 {
         let recent = self.times.iter().rev().take_while(|time| now.since(**time) <= interval).count();
         u32::try_from(recent).unwrap_or(u32::MAX)
     }
 
-    /// Forgets those before `time`.
+    /// Discards the complaints received before `time`.
     pub fn forget_before(&mut self, time: Instant) {
         self.times.retain(|heard| *heard >= time);
     }
 
-    /// Forgets all.
+    /// Discards all complaints.
     pub fn clear(&mut self) {
         self.times.clear();
     }

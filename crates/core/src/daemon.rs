@@ -1,8 +1,11 @@
-//! The main daemon: what happens to it goes to whom it concerns, and what follows for a resource is decided by its [`Supervisor`]. In the folder live
-//! those who hear callers (`requests.rs`, `nodes.rs`) and those who mind all resources at once (`reloads.rs`, `turns.rs`, `links.rs`, `leaving.rs`).
-//! None of them has an opinion about the role of a resource.
+//! The state machine of the main daemon. It dispatches each input to the component concerned; decisions about a
+//! resource are made by its [`Supervisor`]. The submodules handle clients and peers (`node/commands.rs`,
+//! `node/peer_messages.rs`) and matters that span all resources (`node/reload.rs`, `node/shutdown.rs`). Start slots are
+//! in `scheduler/start_queue.rs`, and outbound links in `transport/outbound.rs`. None of them decides the role of a
+//! resource.
 //!
-//! [`Input`]s with the time go in, [`Action`]s come out: these two are the vocabulary between the daemon's decisions and its process.
+//! The daemon takes an [`Input`] with the current time and returns [`Action`]s. These two types are the interface
+//! between the decision logic and the process that performs the I/O.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
@@ -62,56 +65,57 @@ use resources::Resources;
 #[derive(Debug)]
 pub struct Daemon {
     config: Config,
-    /// Of the whole configuration in force.
+    /// The digest of the whole configuration in effect.
     digest: u64,
     resources: Resources,
     pids: BTreeMap<WorkerId, u32>,
-    /// What is on disk of the names that are known; empty: nobody knows.
+    /// The text of the DNS cache file as last written; empty if its content is unknown.
     recorded_names: String,
-    /// Names that stand for nothing, as told to the administrator.
+    /// The host names whose failed lookup has been logged.
     unknown: BTreeSet<String>,
     floods: RateLimit,
     reloads: Reloads,
-    /// When one more resource is ended, then.
+    /// During shutdown: when the next resource is stopped even if the concurrency limit is reached.
     next_leaves: Instant,
-    /// It was told then to leave what runs to the next daemon.
+    /// When the daemon was asked to exit and leave its resources to the next daemon.
     makes_way_since: Option<Instant>,
     peers: PeerProtocol,
     connections: Connections,
     common: Common,
-    /// What was found at the start, of resources that have not been taken up since.
+    /// The state recovered at startup for resources that have not been set up since.
     earlier: BTreeMap<String, Earlier>,
-    /// Operators who wait for pauses to be known.
+    /// The pause and resume requests that wait until the peers have confirmed the change.
     waiting: Vec<WaitsForPause>,
-    /// Whether a record could be written to the state directory.
+    /// Whether a record can be written to the state directory, or why not.
     room: Result<(), String>,
-    /// What the timer of the hardware does for this host; `None`: none is wanted.
+    /// The timeout of the hardware watchdog, or why it is not armed; `None` if none is configured.
     hardware_watchdog: Option<Result<Duration, String>>,
-    /// Addresses at which other nodes are not reached.
+    /// The network paths to peers that have failed.
     ways: Ways,
-    /// Resources that could not be stopped at the end.
+    /// The resources that could not be stopped at shutdown.
     left_to_itself: Vec<String>,
 }
 
-/// What is spoken with other nodes.
+/// The protocol used with peers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PeerProtocol {
     /// Protocol 1, with the lease.
     Lease,
-    /// Protocol 0 is spoken and accepted, because originals are among the nodes: no lease protects any resource. Nodes that speak protocol 1 are
-    /// heard as well.
+    /// Protocol 0 is used and accepted because the cluster has legacy nodes, so no resource is protected by a lease.
+    /// Protocol 1 is accepted as well.
     Legacy,
 }
 
 impl Daemon {
-    /// A daemon that takes up `role_on_start` for each resource.
+    /// Creates a daemon that gives each resource its `role_on_start`.
     ///
-    /// `seed`: any number, another one at each start.
+    /// `seed` is an arbitrary number that must differ at each start.
     pub fn new(now: Instant, config: Config, peers: PeerProtocol, seed: u64) -> (Self, Vec<Action>) {
         Self::with_found(now, config, peers, seed, Found::default())
     }
 
-    /// The same, with what was left for it: what is paused, or has run on, takes up the role that it had.
+    /// Creates a daemon from the state that its predecessor left. A resource that is paused or has kept running resumes
+    /// its previous role.
     pub fn with_found(
         now: Instant,
         config: Config,
@@ -153,12 +157,12 @@ impl Daemon {
         (daemon, out)
     }
 
-    /// Resources that could not be stopped at the end, and may still run though nobody looks after them.
+    /// Returns the resources that could not be stopped at shutdown and may still be running unmanaged.
     pub fn left_to_itself(&self) -> &[String] {
         &self.left_to_itself
     }
 
-    /// Something happened: what shall be done?
+    /// Handles one input and returns the actions to perform.
     pub fn handle(&mut self, now: Instant, input: Input) -> Vec<Action> {
         let mut out = Vec::new();
         self.note_lateness(now, &mut out);
@@ -178,7 +182,7 @@ impl Daemon {
         self.floods.hold_back(now, out, split, Action::Event)
     }
 
-    /// Each input goes to whom it concerns.
+    /// Dispatches an input to its handler.
     fn hear(&mut self, pass: &mut Pass<'_>, input: Input) {
         let now = pass.now;
         match input {
@@ -257,7 +261,7 @@ impl Daemon {
         self.room = room;
     }
 
-    /// The timer of the hardware is armed, or why not.
+    /// Records the state of the hardware watchdog and logs a change.
     fn on_hardware_watchdog(&mut self, pass: &mut Pass<'_>, armed: Option<Result<Duration, String>>) {
         if self.hardware_watchdog != armed {
             let event = armed.clone().map(|armed| match armed {
@@ -295,7 +299,8 @@ impl Daemon {
         pass.out.extend(told.map(|event| Action::Event(None, event)));
     }
 
-    /// A vote that comes late is as bad as none: half of the shortest heartbeat is worth a word.
+    /// Logs a wake-up that is late by more than half of the shortest heartbeat, because a late vote is as bad as a
+    /// missing one.
     fn note_lateness(&self, now: Instant, out: &mut Vec<Action>) {
         let late = self.next_deadline().map_or(Duration::ZERO, |deadline| now.since(deadline));
         if late.is_zero() {
@@ -306,11 +311,11 @@ impl Daemon {
         }
     }
 
-    /// Whoever waits for its turn gets it while there are any, and is told when there are none.
+    /// Gives the free start slots to queued resources, and notifies those that must keep waiting.
     fn give_turns(&mut self, pass: &mut Pass<'_>) {
         let limit = self.config.max_hooks;
         let mut cx = Context { now: pass.now, common: &mut self.common, out: pass.out };
-        // None of these is gone: who leaves waits for nothing.
+        // None of these resources can be gone, because a resource that is being removed is never queued.
         while let Some(next) = self.resources.touch_next(limit) {
             next.on_turn(&mut cx);
             self.resources.settle();
@@ -322,7 +327,8 @@ impl Daemon {
         }
     }
 
-    /// All that follows from an input, and from the time. What is said to other nodes leaves last, and together.
+    /// Processes everything that follows from an input and from the current time. Messages to peers are sent last, in
+    /// batches.
     fn settle(&mut self, pass: &mut Pass<'_>) {
         let now = pass.now;
         for _ in 0..MAX_STEPS {
@@ -353,7 +359,7 @@ impl Daemon {
         self.connections.pack(self.common.stopping, pass.out);
     }
 
-    /// Another node has answered over a link.
+    /// Handles a peer's reply on an outbound link.
     fn on_answer(&mut self, pass: &mut Pass<'_>, link: LinkId, message: &List) {
         if let Some(node) = self.common.links.node(link) {
             self.common.rivals.note_heard(pass.now, node, Some(bundle::is_of_one_that_ends(message)));
@@ -377,7 +383,7 @@ impl Daemon {
         }
     }
 
-    /// A step of a routine. The resource is looked at again only if that says so.
+    /// Runs one operation on the steady path. The resource is re-evaluated only if the operation returns true.
     fn calmly(
         &mut self,
         pass: &mut Pass<'_>,
@@ -390,12 +396,12 @@ impl Daemon {
         }
     }
 
-    /// The resource of a guardian.
+    /// Returns the resource that a worker belongs to.
     pub fn resource_of(&self, id: WorkerId) -> Option<&Supervisor> {
         self.resources.of_worker(id)
     }
 
-    /// When [`handle`](Self::handle) wants to be called with [`Input::Timer`] at the latest.
+    /// Returns the latest time at which [`handle`](Self::handle) must be called with [`Input::Timer`].
     pub fn next_deadline(&self) -> Option<Instant> {
         let waiting = self.waiting.iter().map(|waits| waits.until);
         let others = [
@@ -409,7 +415,7 @@ impl Daemon {
         self.resources.next_deadline().into_iter().chain(waiting).chain(others).min()
     }
 
-    /// The configuration in force (without its resources, which [`resources`](Self::resources) tells).
+    /// Returns the configuration in effect, without its resources; see [`resources`](Self::resources) for those.
     pub const fn config(&self) -> &Config {
         &self.config
     }
@@ -419,7 +425,7 @@ impl Daemon {
         &self.resources
     }
 
-    /// The resource of this name.
+    /// Returns the resource with this name.
     pub fn resource(&self, name: &str) -> Option<&Supervisor> {
         self.find(name).map(|(_, supervisor)| supervisor)
     }
@@ -429,7 +435,7 @@ impl Daemon {
         Some((supervisor, Context { now: pass.now, common: &mut self.common, out: pass.out }))
     }
 
-    /// Has the resource of a guardian act, as long as it is its guardian.
+    /// Calls `act` on the resource of a worker, if that is still its current worker.
     fn of(&mut self, pass: &mut Pass<'_>, id: WorkerId, act: impl FnOnce(&mut Supervisor, &mut Context<'_>)) {
         if let Some((supervisor, mut cx)) = self.of_worker(pass, id) {
             act(supervisor, &mut cx);
@@ -458,16 +464,17 @@ impl Daemon {
         self.resources.find(name)
     }
 
-    /// What it waits for that waits for its turn, in words.
+    /// Returns why a queued resource has not started; `None` if it is not queued.
     pub(crate) fn why_no_turn(&self, supervisor: &Supervisor) -> Option<String> {
         supervisor.waits_for_turn().then(|| self.resources.turns().told(self.config.max_hooks))
     }
 }
 
-/// Steps in one turn, each of which follows from the one before. A takeover has half a dozen; what is left over is due at once.
+/// Maximum number of rounds in one step, each triggered by the previous one. A takeover needs about six. Any remaining
+/// work is due immediately.
 const MAX_STEPS: usize = 32;
 
-/// Names of one kind of change that are told: more do not help to see what happened.
+/// Maximum number of names listed in a message; more would not help the reader.
 const MAX_NAMES: usize = 10;
 
 #[cfg(test)]

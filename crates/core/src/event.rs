@@ -1,9 +1,9 @@
-//! What is worth telling an administrator. **One list**: the line of the log, the JSON of the history and of `notify`, and the metric come
-//! from it alone.
+//! The events that are reported to administrators. Log lines, the JSON for the history and for `notify`, and the metric
+//! are all derived from this **single list**.
 //!
-//! The words of each event stand beside it: `thiserror` makes a `Display` of them, though hardly one is an error.
-//! The name of a kind is that of its variant in small letters, and stays as it is: scripts and alerts go by it. In JSON an event is `kind` and
-//! `detail`; lengths of time are numbers whose name ends in `_ms`.
+//! Each variant carries its message. `thiserror` generates `Display` from it, although few events are errors.
+//! The name of an event kind is the variant name in snake case. It must not change, because scripts and alerts depend
+//! on it. In JSON, an event consists of `kind` and `detail`; durations are numbers whose key ends in `_ms`.
 
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -29,7 +29,7 @@ pub use classes::{Flood, Level};
 use reasons::in_minutes;
 pub use reasons::{GiveUp, RoleReason, StaysSecondary, VoteEnd, WorkerFault, WorkerNext};
 
-/// Something that happened, to one resource or to the daemon as a whole.
+/// An event that concerns one resource or the daemon as a whole.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error, IntoStaticStr, VariantNames)]
 #[serde(tag = "kind", content = "detail", rename_all = "snake_case")]
 #[strum(serialize_all = "snake_case")]
@@ -42,68 +42,69 @@ pub enum Event {
         /// The name of the node.
         node: String,
     },
-    /// The daemon ends. What still runs, when it was told twice to stop, its workers stop.
+    /// The daemon is exiting. If a second stop request made it exit early, the workers stop the resources that are
+    /// still running.
     #[error("hastmon stopped")]
     DaemonStopped,
-    /// An operator has asked for something that changes what runs.
+    /// An operator issued a command that changes what is running.
     #[error("{who} asks: {command}")]
     Commanded {
-        /// What, in the words of the command line.
+        /// The command, in command-line syntax.
         command: String,
-        /// Who.
+        /// The sender of the command.
         who: String,
     },
     /// The role on this node has changed.
     #[error("role changed from {old} to {new}: {reason}")]
     RoleChanged {
-        /// The role before.
+        /// The previous role.
         old: Role,
-        /// The role now.
+        /// The new role.
         new: Role,
-        /// Why.
+        /// The reason for the change.
         #[serde(with = "reason_json")]
         reason: RoleReason,
     },
     /// The state of the resource on this node has changed.
     #[error("state changed from {old} to {new}")]
     StateChanged {
-        /// The state before.
+        /// The previous state.
         old: State,
-        /// The state now.
+        /// The new state.
         new: State,
     },
     /// `start` is about to run.
     #[error("starting the resource (attempt {attempt} of {of})")]
     Starting {
-        /// Which attempt this is.
+        /// The number of this attempt.
         attempt: u32,
-        /// How many there may be.
+        /// The maximum number of attempts.
         of: u32,
     },
-    /// A primary whose resource does not run may not start it yet, or a secondary waits for its turn to take over.
+    /// A primary may not start its stopped resource yet, or a secondary is waiting for a start slot to take over.
     #[error("not started yet: {why}")]
     StartWaits {
-        /// What for.
+        /// The reason for the wait.
         why: String,
     },
-    /// A running resource is stopped on the primary, because a remote runs it too.
+    /// The primary stops its running resource because a remote node is running it too.
     #[error("{remote} reports {state}: stopping the resource here, so that it does not run twice")]
     RemoteRunsToo {
-        /// The remote.
+        /// The remote node.
         remote: String,
-        /// What it reports.
+        /// The state that the remote node reports.
         state: State,
     },
-    /// The resource may still run here: `stop` did not do its work.
+    /// `stop` failed, so the resource may still be running on this node.
     #[error("stop did not work: the resource MAY STILL RUN on this node")]
     MayStillRun,
-    /// A part of the resource cannot work on this node, as far as can be seen without starting it.
+    /// A check found that a part of the resource cannot work on this node. The check does not start the part.
     #[error("the resource cannot run on this node: {why}")]
     PartsFaulty {
-        /// Which, and why.
+        /// The faulty part and the reason.
         why: String,
     },
-    /// Its parts could work again.
+    /// The parts of the resource pass their checks again.
     #[error("nothing keeps the resource from running on this node any more")]
     PartsBack,
     /// A unit of systemd has left the configuration and has stopped, and hastmon has removed its drop-ins.
@@ -112,7 +113,8 @@ pub enum Event {
         /// The full name of the unit.
         unit: String,
     },
-    /// The script cannot be started any more, so a resource that ran is neither checked nor stopped nor given up.
+    /// The script can no longer be executed. For now, the resource that was running is not checked, stopped or given
+    /// up.
     #[error(
         "the script cannot be asked: the resource ran when it last answered and is left as it is until it answers; if that takes long \
          and another node can start it, it is given up here"
@@ -123,52 +125,55 @@ pub enum Event {
         "the resource runs here, but this node does not hold the lease: stopping it, so that it does not run twice"
     )]
     RunsWithoutLease,
-    /// A daemon that starts finds that nobody has stopped the resource, and that nobody would find it.
+    /// At startup, the daemon found a resource that was never stopped and that no worker would detect. The daemon stops
+    /// it.
     #[error("it may still run here, from before the start of hastmon: stopping {runs}")]
     LeftOver {
-        /// The script or the parts of that time.
+        /// The script or parts that started the resource.
         runs: String,
     },
-    /// The same of a resource that has left the file, where its `stop` could end what has run on under another name.
+    /// A resource that was never stopped is no longer in the configuration. The daemon does not stop it, because its
+    /// `stop` could terminate a service that has kept running under another name.
     #[error(
         "it has left the file, and MAY STILL RUN on this node: {runs} is not stopped, because what runs on here may be made of the same. Look, and \
          stop it by hand"
     )]
     LeftBehind {
-        /// The script or the parts of that time.
+        /// The script or parts that started the resource.
         runs: String,
     },
-    /// The resource ends by itself again and again, and is started again each time.
+    /// The resource keeps exiting unexpectedly and is restarted each time.
     #[error(
         "it has ended by itself {times} times within {} minutes, and was started again each time, because no other node can take it over: \
          look at what it has logged",
         in_minutes(*.within)
     )]
     EndsOften {
-        /// How often it has.
+        /// The number of unexpected exits.
         times: u32,
-        /// Within this time.
+        /// The time window in which the exits were counted.
         #[serde(rename = "within_ms", with = "as_ms")]
         within: Duration,
     },
-    /// Starting it does not help, and the primary goes on with that: no other node can take it over.
+    /// All start attempts failed. The primary keeps trying because no other node can take over.
     #[error("it does not run after {attempts} attempts to start it, and no other node can take it over: trying on")]
     StartsInVain {
-        /// How often it was tried.
+        /// The number of attempts so far.
         attempts: u32,
     },
-    /// No primary is heard any more, and a takeover would find no majority: perhaps nobody runs the resource.
+    /// The primary is silent and this node has no quorum for a takeover. The resource may not be running anywhere.
     #[error(
         "no primary is heard any more, and this node cannot take it over: {in_reach} of {of} nodes in reach, needs {}",
         .of / 2 + 1
     )]
     CannotTakeOver {
-        /// Nodes in reach, this one included.
+        /// The number of reachable nodes, including this one.
         in_reach: u32,
-        /// How many there are.
+        /// The total number of nodes.
         of: u32,
     },
-    /// An operator has had another node start it while it ran here: that one goes on.
+    /// An operator forced another node to start the resource while it was running here. The other node keeps running
+    /// it.
     #[error(
         "it has run here and on {remote} at the same time, because an operator has forced it there: {remote} goes on, and what was written here \
          meanwhile is on this node alone"
@@ -177,257 +182,260 @@ pub enum Event {
         /// The other node.
         remote: String,
     },
-    /// Nobody runs it, as far as this node knows, and nobody will by itself.
+    /// As far as this node knows, the resource is not running anywhere and no node will start it automatically.
     #[error("nobody has run it for {}, as far as this node knows: {why}. Next: hastmonctl explain", Told(*.span))]
     RunsNowhere {
-        /// For how long.
+        /// How long the resource has not been running.
         #[serde(rename = "span_ms", with = "as_ms")]
         span: Duration,
-        /// Why this node does not, or whom it misses.
+        /// Why this node does not run the resource, or which nodes it cannot reach.
         why: String,
     },
     /// The primary gives up its role.
     #[error("giving up the role primary: {0}")]
     GivingUp(GiveUp),
-    /// A hook is over. (A `status` that says what the one before it said is not told.)
+    /// A hook has finished. A `status` call with the same result as the previous one is not reported.
     #[error("{hook}: {} (after {})", in_words(*.hook, .outcome, .parts), Told(*.took))]
     HookEnded {
-        /// Which.
+        /// The hook that ran.
         hook: Hook,
-        /// What came of it.
+        /// The result of the hook.
         outcome: Outcome,
-        /// How long it ran.
+        /// How long the hook ran.
         #[serde(rename = "took_ms", with = "as_ms")]
         took: Duration,
-        /// The last lines that it has printed.
+        /// The last lines that the hook printed.
         output: Vec<String>,
-        /// Of those, what parts of the resource say that do not work.
+        /// The lines of the output in which faulty parts of the resource report their problem.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         parts: Vec<String>,
     },
-    /// A hook runs for long.
+    /// A hook has been running for a long time.
     #[error("{hook} has been running for {running_for:?}")]
     HookSlow {
-        /// Which.
+        /// The hook that is running.
         hook: Hook,
-        /// For how long by now.
+        /// How long the hook has been running.
         #[serde(rename = "running_for_ms", with = "as_ms")]
         running_for: Duration,
     },
-    /// Too many hooks wait: this one will not run.
+    /// This hook is dropped because too many hooks are already queued.
     #[error("{0} is not called: too many calls of the script wait already")]
     HookDropped(Hook),
     /// A connection between a primary and a secondary was made.
     #[error("connected to {remote}")]
     Connected {
-        /// The other side.
+        /// The remote node.
         remote: String,
     },
     /// A connection between a primary and a secondary was lost.
     #[error("connection to {remote} lost: {why}")]
     Disconnected {
-        /// The other side.
+        /// The remote node.
         remote: String,
-        /// Why.
+        /// Why the connection was lost.
         why: String,
     },
-    /// A remote cannot be reached or does not want us; told when the reason changes.
+    /// A remote node is unreachable or rejects this node. Reported whenever the reason changes.
     #[error("no connection to {remote}: {why}")]
     Unreachable {
-        /// The other side.
+        /// The remote node.
         remote: String,
-        /// Why.
+        /// Why there is no connection.
         why: String,
     },
-    /// The primary has not reached a node for long. What runs goes on without it.
+    /// The primary has not reached a node for a long time. The resource keeps running without that node.
     #[error("{node} has not been reached for {}{}", Told(*.span), words::what_is_left(*.is_last))]
     NodeMissed {
-        /// Which.
+        /// The unreachable node.
         node: String,
-        /// For how long.
+        /// How long the node has been unreachable.
         #[serde(rename = "span_ms", with = "as_ms")]
         span: Duration,
-        /// The next one that fails takes the majority with it.
+        /// Whether one more node failure would cost the quorum.
         is_last: bool,
     },
-    /// The watchdog sees no primary that runs the resource, and complains.
+    /// The witness sees no primary that runs the resource, and sends a complaint.
     #[error("no primary runs the resource: complaining to the secondaries (complaint {count})")]
     Complaining {
-        /// How many complaints there were within the interval, this one included.
+        /// The number of complaints within the interval, including this one.
         count: u32,
     },
-    /// A complaint was heard from a watchdog.
+    /// A complaint was received from a witness.
     #[error("complaint {count} from {from}{}", words::of_complaints(*.threshold, *.is_advisory, *.stays))]
     ComplaintHeard {
-        /// Who complains.
+        /// The witness that complained.
         from: String,
-        /// How many there were within the interval, this one included.
+        /// The number of complaints within the interval, including this one.
         count: u32,
         /// `complaint_count`. Among legacy nodes more complaints than this make a secondary take over.
         threshold: u32,
         /// With the lease a takeover needs no complaints: they are only reported.
         #[serde(default)]
         is_advisory: bool,
-        /// Why this secondary does not take over, when there are enough of them.
+        /// Why this secondary does not take over although it has received enough complaints.
         stays: Option<StaysSecondary>,
     },
-    /// Somebody has connected who is in no configuration, and was not listened to.
+    /// A connection was refused because its source address is not in the configuration.
     #[error("refused {address}: it is in no friends and no remote{}", words::expected(.expected))]
     StrangerRefused {
-        /// From where.
+        /// The source address.
         address: String,
-        /// Who may, as far as there is room to say so.
+        /// The hosts that may connect. A long list is shortened.
         #[serde(default)]
         expected: String,
     },
-    /// A caller asked for something that it may not have, or that makes no sense.
+    /// A client or peer sent a request that is not permitted or is invalid.
     #[error("refused {caller}: {why}")]
     CallerRefused {
-        /// Who.
+        /// The sender of the request.
         caller: String,
-        /// What, and why not.
+        /// The request and the reason for refusing it.
         why: String,
     },
-    /// The lease is won.
+    /// This node has won the lease.
     #[error("holds the lease: epoch {epoch}, {votes} of {of} votes")]
     LeaseWon {
-        /// Its epoch.
+        /// The epoch of the lease.
         epoch: u64,
-        /// How many votes there are.
+        /// The number of votes received.
         votes: usize,
-        /// How many vote.
+        /// The number of voters.
         of: usize,
     },
-    /// The lease is lost: no majority has renewed it in time.
+    /// The lease has expired because no quorum renewed it in time.
     #[error("the lease is lost: no majority has renewed it; it ended {} ago", Told(*.late))]
     LeaseLost {
-        /// Its epoch; `None` when it was an earlier worker's.
+        /// The epoch of the lease; `None` if the lease belonged to an earlier worker.
         epoch: Option<u64>,
-        /// How long after its end this was noticed.
+        /// The delay between the expiry and its detection.
         #[serde(rename = "late_ms", with = "as_ms")]
         late: Duration,
     },
-    /// Another node holds a later lease, though that of this node was not over by its clock: that stood still.
+    /// Another node holds a later lease, although this node's lease had not expired by its own clock. This happens if
+    /// that clock was stopped, or if an operator forced the other node.
     #[error(
         "{by} has taken over (epoch {epoch}), while this node still counted as primary: it was away or stood still (was this host paused?), or \
          an operator has forced {by} (--force)"
     )]
     LeaseTaken {
-        /// Which node.
+        /// The new holder.
         by: String,
-        /// The epoch there.
+        /// The epoch of the new holder.
         epoch: u64,
     },
-    /// The lease is given back, because nothing runs under it any more.
+    /// This node released the lease because the resource is no longer running under it.
     #[error("gives the lease back{} (epoch {epoch})", words::successor(.successor.as_deref()))]
     LeaseReleased {
-        /// Its epoch.
+        /// The epoch of the lease.
         epoch: u64,
-        /// The node that alone may have it next for a while.
+        /// The node for which the next lease is briefly reserved.
         successor: Option<String>,
     },
-    /// The vote of this node is given, and on disk.
+    /// This node has granted its vote and recorded it on disk.
     #[error("votes for {to} (epoch {epoch})")]
     VoteGiven {
-        /// To which node.
+        /// The node that received the vote.
         to: String,
-        /// For which epoch.
+        /// The epoch of the vote.
         epoch: u64,
     },
-    /// The vote of this node was asked for, and is not given. Told once for each reason.
+    /// This node refused a vote request. Reported once for each reason.
     #[error("no vote for {to}: {why}")]
     VoteRefused {
-        /// To which node.
+        /// The node that requested the vote.
         to: String,
-        /// Why.
+        /// The reason for the refusal.
         why: String,
     },
-    /// The vote of this node is bound no longer.
+    /// This node's vote is no longer bound.
     #[error("the vote for {holder} is free (epoch {epoch}): {why}")]
     VoteFreed {
-        /// The node that had it.
+        /// The node to which the vote was bound.
         holder: String,
-        /// For which epoch.
+        /// The epoch of the vote.
         epoch: u64,
-        /// Why.
+        /// Why the vote is free.
         why: VoteEnd,
     },
-    /// A candidate has not got a majority.
+    /// This node campaigned and did not get a quorum.
     #[error("{}; asking again in {}", words::no_majority(.why), Told(*.again_in))]
     VotesRefused {
-        /// Who refused, and why.
+        /// The voters that refused, with their reasons.
         why: String,
-        /// When it asks again.
+        /// The delay until the next attempt.
         #[serde(rename = "again_in_ms", with = "as_ms")]
         again_in: Duration,
     },
-    /// Another node has proved to have the key, at an address by which it is not known here.
+    /// A peer connected from an address that is not configured for it, and was accepted because it proved that it has
+    /// the key.
     #[error("{node} calls from {address}, which the file does not have for it: accepted by its key")]
     AcceptedByKey {
-        /// Which.
+        /// The peer's name.
         node: String,
-        /// From where.
+        /// The source address.
         address: String,
     },
-    /// Another node has connected to this one, by protocol 1.
+    /// A peer has connected to this node with protocol 1.
     #[error("{node} ({address}, {role}) has connected")]
     PeerConnected {
-        /// Which.
+        /// The peer's name.
         node: String,
-        /// Where it is found.
+        /// The peer's address.
         address: String,
-        /// The role that it has.
+        /// The peer's role.
         role: Role,
     },
-    /// The connection from another node is gone.
+    /// The inbound connection from a peer has closed.
     #[error("{node} has gone{}", words::said(.why.as_ref()))]
     PeerGone {
-        /// Which.
+        /// The peer's name.
         node: String,
-        /// Why, where that is known.
+        /// The reason, if known.
         why: Option<String>,
     },
-    /// A node was expected to have other voters.
+    /// A peer has a different voter set than this node.
     #[error(
         "the configuration of {node} has other nodes for the resource: there {there}, here {here}; no votes between the two until both have \
          the same (`on NODE` in the resource)"
     )]
     VotersDiffer {
-        /// Which node.
+        /// The peer's name.
         node: String,
-        /// Who votes there.
+        /// The peer's voter set.
         there: String,
-        /// Who votes here.
+        /// This node's voter set.
         here: String,
     },
-    /// The configuration has other voters than those in force before, and the step to them is not allowed yet.
+    /// The configured voter set differs from the one previously in effect, and the membership change is not allowed
+    /// yet.
     #[error(
         "the nodes of before count until the step to those of the file is safe (see Changing the nodes in hastmon(8)): {why}"
     )]
     VotersUnproven {
-        /// Why not.
+        /// Why the change is not allowed yet.
         why: String,
     },
-    /// The timer of the hardware is fed: a host that stands still is reset.
+    /// The hardware watchdog is armed and being fed. It resets the host if the host freezes.
     #[error("the hardware watchdog is armed: it resets this host when that stands still for {after:?}")]
     HardwareWatchdogArmed {
-        /// After so long.
+        /// The timeout of the hardware watchdog.
         #[serde(rename = "after_ms", with = "as_ms")]
         after: Duration,
     },
-    /// There is no such timer, though the configuration wants one.
+    /// A hardware watchdog is configured but could not be armed.
     #[error("the hardware watchdog is not armed: {why}")]
     HardwareWatchdogMissing {
-        /// Why.
+        /// Why arming failed.
         why: String,
     },
-    /// The votes of the node cannot be recorded, so it gives none.
+    /// This node cannot write its vote record, so it does not vote.
     #[error("this node gives no votes: {why}")]
     NotRecorded {
-        /// Why, and what to do.
+        /// The cause and the remedy.
         why: String,
     },
-    /// It gives votes again, after an event that said why it gives none.
+    /// This node votes again, after an earlier event reported that it does not.
     #[error("this node gives votes again")]
     VotesAgain,
     /// A reload changed the duration of the lease or of the stop after it, but no majority could vote for that change.
@@ -436,300 +444,302 @@ pub enum Event {
          The change takes effect as soon as a majority can vote"
     )]
     LeaseChangePostponed,
-    /// What the node has promised before cannot be read, so it gives no votes.
+    /// This node cannot read its vote record, so it does not vote.
     #[error("this node gives no votes until it can read what it has promised: {why}")]
     RecordUnreadable {
-        /// Why, and what to do.
+        /// The cause and the remedy.
         why: String,
     },
-    /// What the node has promised before is not known.
+    /// The vote record is lost, so the earlier votes of this node are unknown.
     #[error("{why}; whatever it says was promised: this node gives no vote for {}", Told(*.wait))]
     RecordLost {
-        /// Why.
+        /// Why the record counts as lost.
         why: String,
-        /// For how long it gives no vote.
+        /// How long this node will not vote.
         #[serde(rename = "wait_ms", with = "as_ms")]
         wait: Duration,
     },
     /// The fence script is called for a node.
     #[error("fencing {node}")]
     Fencing {
-        /// Which.
+        /// The node to be fenced.
         node: String,
-        /// It was called before, and has failed.
+        /// Whether this is a retry after a failed attempt.
         #[serde(default)]
         is_again: bool,
     },
-    /// It says that the node is off.
+    /// The fence script reports that the node is off.
     #[error("{node} is off, says the fence script: its lease is over")]
     Fenced {
-        /// Which.
+        /// The fenced node.
         node: String,
     },
-    /// It took longer than the other one of two hosts waits before it calls its own.
+    /// Two-node cluster: the fence script took longer than the other node waits before it runs its own fence script.
     #[error(
         "the fence script took {}, and fence_delay is {}: with the network cut between them, both hosts could turn each other off; set a longer \
          fence_delay in the file of both", Told(*.took), Told(*.delay)
     )]
     FenceSlow {
-        /// How long.
+        /// How long the script took.
         #[serde(rename = "took_ms", with = "as_ms")]
         took: Duration,
-        /// What the configuration says.
+        /// The configured `fence_delay`.
         #[serde(rename = "delay_ms", with = "as_ms")]
         delay: Duration,
     },
-    /// There is a reason not to turn a node off that was missed.
+    /// Fencing of an unreachable node was skipped.
     #[error("{node} is not turned off: {why}")]
     FenceSpared {
-        /// Which node.
+        /// The node that was not fenced.
         node: String,
-        /// The reason.
+        /// Why fencing was skipped.
         why: String,
     },
-    /// It does not.
+    /// The fence script failed to fence the node.
     #[error("the fence script did not turn {node} off: {}{}", words::how(.exit), words::said(.output.last()))]
     FenceFailed {
-        /// Which node.
+        /// The node that was to be fenced.
         node: String,
         /// How the script ended.
         exit: Exit,
-        /// What it said on standard error.
+        /// The script's standard error output.
         #[serde(default)]
         output: Vec<String>,
-        /// It has failed before, since the node is missed.
+        /// Whether fencing has already failed since the node became unreachable.
         #[serde(default)]
         is_again: bool,
     },
     /// The host is rebooted, because the resource could not be stopped.
     #[error("rebooting this host, because the resource may still run here (on_stop_failure reboot)")]
     Rebooting,
-    /// An operator has made this node primary without a majority.
+    /// An operator has made this node primary without a quorum.
     #[error(
         "FORCED: an operator has made this node primary without a majority; if the resource runs elsewhere, it now runs twice"
     )]
     Forced,
-    /// The resource is paused: who did it, where and when.
+    /// The resource was paused. The value says by whom, on which node and when.
     #[error("{0}: nothing is started, stopped or taken over until hastmonctl resume")]
     Paused(Pause),
     /// An operator has ended the pause.
     #[error("resumed on {node}")]
     Resumed {
-        /// Where.
+        /// The node on which the operator resumed the resource.
         node: String,
     },
-    /// The time of the pause is over.
+    /// A timed pause has expired.
     #[error("the time of the pause is over: resumed")]
     PauseEnded,
-    /// It has been paused for so long that this may have been forgotten.
+    /// The resource has been paused for so long that the pause may have been forgotten.
     #[error("{0}, which is long: nothing is taken over when a node fails; hastmonctl resume ends it")]
     PausedTooLong(Pause),
-    /// A resource that is paused was found running on a secondary.
+    /// A paused resource was found running on a secondary.
     #[error("the resource runs here though this node is secondary; it is paused, so it is not stopped")]
     RunsWhilePaused,
-    /// A worker ends, and what it runs goes on.
+    /// A worker exits and leaves its paused resource running.
     #[error("left running: paused, votes kept by {kept} of {of}")]
     LeftRunning {
-        /// How many votes are kept for this node.
+        /// The number of votes pinned to this node.
         kept: usize,
-        /// How many vote.
+        /// The number of voters.
         of: usize,
     },
-    /// A worker ends, and stops what it runs though it is paused.
+    /// A worker exits and stops its resource despite the pause.
     #[error("paused, and stopped all the same: {}", words::why_stopped(*.kept, *.of, *.is_busy))]
     NotLeftRunning {
-        /// How many votes are kept for this node.
+        /// The number of votes pinned to this node.
         kept: usize,
-        /// How many vote.
+        /// The number of voters.
         of: usize,
-        /// The script is starting or stopping it.
+        /// Whether the script is starting or stopping the resource.
         is_busy: bool,
     },
-    /// The pause cannot be recorded.
+    /// The pause cannot be written to disk.
     #[error("the pause is not on disk, and a restart of this daemon would not know of it: {why}")]
     PauseNotRecorded {
-        /// Why, and what to do.
+        /// The cause and the remedy.
         why: String,
     },
-    /// An event that stands for others of its kind, which were too many to be told one by one.
+    /// A summary of similar events that were too frequent to report individually.
     #[error("{last} (and {others} more like this)")]
     Repeated {
-        /// The last of them.
+        /// The last of the summarized events.
         last: Box<Event>,
-        /// How many there were besides.
+        /// The number of events besides `last`.
         others: u64,
     },
-    /// A name of the configuration has no address: who has it is not known here, and cannot be reached.
+    /// A host name in the configuration cannot be resolved. Without earlier addresses, that host is neither recognized
+    /// nor reachable.
     #[error("{why} ({})", words::needed_for(.resources, *.was_known))]
     NameUnknown {
-        /// Why.
+        /// Why the lookup failed.
         why: String,
-        /// The resources that use it.
+        /// The resources that use the host name.
         resources: Vec<String>,
-        /// It had addresses before, which go on being used.
+        /// Whether the name was resolved before. Those addresses stay in use.
         was_known: bool,
     },
-    /// A name that had no address has one (again).
+    /// A host name that could not be resolved now resolves.
     #[error("{name} is now known as {}", words::listed(.addresses))]
     NameKnown {
-        /// The name.
+        /// The host name.
         name: String,
-        /// What it stands for.
+        /// The resolved addresses.
         addresses: Vec<IpAddr>,
     },
-    /// This process was not woken for so long that what it knows is out of date.
+    /// This process woke up so late that its information is out of date.
     #[error("woke up {} late: this machine was frozen or overloaded", Told(*.by))]
     WokeLate {
-        /// How late.
+        /// The delay.
         #[serde(rename = "by_ms", with = "as_ms")]
         by: Duration,
     },
-    /// A node is not reached at one of its addresses any more, and goes on being reached at another.
+    /// A node is no longer reachable at one of its addresses, but is still reachable at another.
     #[error(
         "{node} is not reached at {address} any more, only at another address; clients in that network may be affected: {why}"
     )]
     WayLost {
-        /// Which node.
+        /// The node's name.
         node: String,
-        /// The address.
+        /// The address that failed.
         address: String,
-        /// Why.
+        /// Why the path failed.
         why: String,
     },
-    /// It is reached there again.
+    /// A node is reachable again at an address that had failed.
     #[error("{node} is reached at {address} again, after {after:.0?}")]
     WayBack {
-        /// Which node.
+        /// The node's name.
         node: String,
-        /// The address.
+        /// The address that works again.
         address: String,
-        /// How long it was not.
+        /// How long the address was unreachable.
         #[serde(rename = "after_ms", with = "as_ms")]
         after: Duration,
     },
-    /// The main daemon is gone: the worker ends what it runs.
+    /// The main daemon is gone, so the worker stops its resource and exits.
     #[error("the main daemon is gone: ending this worker")]
     DaemonGone,
-    /// The main daemon is gone, and what runs goes on until the next one is there.
+    /// The main daemon is gone. The resource keeps running while the worker waits for the next daemon.
     #[error(
         "the main daemon is gone: {}", words::without_daemon(*.span, *.fenced_in)
     )]
     AwaitsDaemon {
-        /// For so long at most.
+        /// The maximum time to wait.
         #[serde(rename = "for_ms", with = "as_ms")]
         span: Duration,
-        /// Of two hosts the other one has this one turned off then.
+        /// Two-node cluster: the time after which the other node fences this host.
         #[serde(rename = "fenced_in_ms", with = "as_ms_or_none", default, skip_serializing_if = "Option::is_none")]
         fenced_in: Option<Duration>,
     },
-    /// The main daemon has made way for the next one.
+    /// The main daemon has exited so that the next daemon can replace it.
     #[error("the main daemon has left: {}", words::without_daemon(*.span, *.fenced_in))]
     DaemonLeft {
-        /// The resource runs on for so long at most; zero: the worker ends.
+        /// The maximum time for which the resource keeps running. Zero means that the worker exits.
         #[serde(rename = "for_ms", with = "as_ms")]
         span: Duration,
-        /// Of two hosts the other one has this one turned off then.
+        /// Two-node cluster: the time after which the other node fences this host.
         #[serde(rename = "fenced_in_ms", with = "as_ms_or_none", default, skip_serializing_if = "Option::is_none")]
         fenced_in: Option<Duration>,
     },
-    /// The main daemon was killed for its silence.
+    /// The main daemon was killed because it hung.
     #[error("hastmon has hung, and was killed so that the next one goes on with its leases and votes")]
     DaemonHung,
-    /// The main daemon has ended, and not in order.
+    /// The main daemon crashed or was killed.
     #[error("hastmon has died: it has crashed, or was killed")]
     DaemonDied,
-    /// The one that was to follow it has ended at its start.
+    /// The replacement daemon exited during startup.
     #[error("hastmon does not start again: exit code {code}")]
     DaemonNotStarted {
-        /// As in hastmon(8).
+        /// The exit status, as listed in hastmon(8).
         code: u8,
     },
-    /// A daemon that starts finds a resource running that is not in its file.
+    /// At startup, the daemon found a running resource that is not in its configuration.
     #[error("the file has it no more since hastmon was started again: stopping it")]
     Removed,
-    /// A worker process runs.
+    /// A worker process has started.
     #[error("worker started (pid {pid})")]
     WorkerStarted {
-        /// Its process id.
+        /// The worker's process ID.
         pid: u32,
     },
-    /// A worker ended although nobody asked it to.
+    /// A worker exited unexpectedly.
     #[error("worker {how}; {then}")]
     WorkerDied {
-        /// How.
+        /// How the worker exited.
         how: String,
-        /// What follows.
+        /// The daemon's reaction.
         then: WorkerNext,
     },
     /// A worker process could not be started.
     #[error("cannot start a worker process, trying again: {why}")]
     WorkerNotStarted {
-        /// Why.
+        /// Why the start failed.
         why: String,
     },
-    /// A worker has said nothing for long: what is known of its resource is old.
+    /// A worker has been silent for a long time, so the known state of its resource is stale.
     #[error("the worker has said nothing for {silent_for:.0?}: what is known of the resource is old")]
     WorkerStuck {
-        /// For how long.
+        /// How long the worker has been silent.
         #[serde(rename = "silent_for_ms", with = "as_ms")]
         silent_for: Duration,
     },
-    /// A worker that was silent speaks again.
+    /// A stuck worker is responding again.
     #[error("the worker speaks again")]
     WorkerBack,
-    /// A worker is killed.
+    /// The daemon kills a worker.
     #[error("the worker {0}")]
     WorkerKilled(WorkerFault),
-    /// A new configuration is in force.
+    /// A new configuration is in effect.
     #[error("the configuration is in force; resources: {changes}")]
     Reloaded {
-        /// What it changes, resource by resource.
+        /// The changes for each resource.
         changes: String,
     },
-    /// The configuration was not changed.
+    /// A reload failed, and the previous configuration stays in effect.
     #[error("the configuration stays as it was: {why}")]
     ReloadFailed {
-        /// Why not.
+        /// Why the reload failed.
         why: String,
     },
     /// The configuration of the resource changed.
     #[error("configuration changed{}", words::what_follows(*.restart, *.after_pause))]
     Reconfigured {
-        /// Its resource runs a new script: it is stopped with the old one and started with the new one.
+        /// The script has changed, so the resource is stopped with the old script and started with the new one.
         restart: bool,
-        /// The same, when its pause is over.
+        /// The script has changed, and the restart is postponed until the pause ends.
         #[serde(default, skip_serializing_if = "core::ops::Not::not")]
         after_pause: bool,
     },
-    /// More happened at once than could be taken note of.
+    /// Events occurred faster than they could be written to the history.
     #[error("{count} events are missing in the history: more happened at once than could be written")]
     EventsLost {
-        /// How many events are in the log alone, if anywhere.
+        /// The number of events missing from the history. They may still be in the log.
         count: u64,
     },
-    /// The history cannot be written. Told once; the daemon goes on.
+    /// The history cannot be written. Reported once; the daemon keeps running.
     #[error("the history is not written, everything else goes on: {why}")]
     HistoryFailed {
-        /// Why, and what to do.
+        /// The cause and the remedy.
         why: String,
     },
-    /// The history is written again.
+    /// The history can be written again.
     #[error("the history is written again")]
     HistoryBack,
-    /// The script of `notify` did not do what was asked.
+    /// The `notify` script failed.
     #[error("notify {path}: {outcome}{}", words::said(.output.last()))]
     NotifyFailed {
-        /// Which.
+        /// The path of the script.
         path: String,
-        /// How it ended.
+        /// How the script ended.
         outcome: Outcome,
-        /// What it said on standard error.
+        /// The script's standard error output.
         output: Vec<String>,
     },
 }
 
 impl Event {
-    /// The stable name of its kind; one of [`KINDS`](Self::KINDS). What stands for others of its kind has the name of that.
+    /// Returns the stable name of the event kind, one of [`KINDS`](Self::KINDS). A summary has the kind of the events
+    /// that it summarizes.
     pub fn kind(&self) -> &'static str {
         match self {
             Self::Repeated { last, .. } => last.kind(),
@@ -737,7 +747,7 @@ impl Event {
         }
     }
 
-    /// How many events it stands for.
+    /// Returns the number of events that this one represents.
     pub const fn count(&self) -> u64 {
         match self {
             Self::Repeated { others, .. } => others.saturating_add(1),

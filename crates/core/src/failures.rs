@@ -1,6 +1,8 @@
-//! What the script of a resource has failed at last: kept until it succeeds at that, for whoever asks why something does not run.
+//! The last failure of each hook of a resource, kept until that hook succeeds, so that reports can explain why the
+//! resource does not run.
 //!
-//! Decides what is still worth telling, and what an exit code means that follows the rules of other programs; never what follows from it.
+//! This module decides which failures are still worth reporting, and explains exit codes that follow the conventions of
+//! other programs. It never decides how to react to a failure.
 
 use alloc::format;
 use alloc::string::{String, ToString};
@@ -13,60 +15,64 @@ use crate::config::{Part, Program};
 use crate::hooks::{Exit, Finished, Hook, Outcome, SignalName};
 use crate::wire::sentences::PART_RUNS;
 
-/// The last lines of what a call has printed that are kept: the reason stands there.
+/// How many of the last output lines of a hook run are kept. The cause of a failure is usually among them.
 const LINES: usize = 5;
 
-/// How a script among the parts begins what is said of it.
+/// Prefix of the output lines about an `exec` part (a script among the parts).
 const EXEC: &str = "exec ";
 
-/// How `status` says on a standby that this node is not to take over by itself: a copy of the data is too old, say.
+/// Prefix with which `status` reports on a standby that this node must not take over automatically, for example because
+/// its copy of the data is too old.
 const NOT_READY: &str = "not ready: ";
 
-/// Why this node is not ready to take over, by what `status` has printed.
+/// The reason why this node is not ready to take over, if the output of `status` gives one.
 pub(crate) fn why_not_ready(output: &[String]) -> Option<&str> {
     output.iter().rev().find_map(|line| line.strip_prefix(NOT_READY))
 }
 
-/// A call that did not do what was asked.
+/// A hook run that failed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Failure {
-    /// Which.
+    /// The hook that was run.
     pub hook: Hook,
-    /// What came of it. A `start` that has succeeded stands here when `status` does not say afterwards that the resource runs.
+    /// How the hook ended. This is a success for a `start` that exited with 0 but after which `status` did not report
+    /// the resource as running.
     pub outcome: Outcome,
-    /// What it printed last.
+    /// The last lines of the hook's output.
     pub output: Vec<String>,
-    /// Of that, what the parts of the resource say that do not work, each with its name.
+    /// The output lines in which parts of the resource report a fault. Each line begins with the name of its part.
     #[serde(default)]
     pub parts: Vec<String>,
-    /// It is a `status` by which the resource has ended, though nobody has stopped it.
+    /// This is a `status` run which found that the resource has exited although nobody stopped it.
     #[serde(default)]
     pub is_end: bool,
 }
 
 impl Failure {
-    /// The same with the last line that it printed.
+    /// The description of the failure, followed by the last output line unless the description already has the messages
+    /// of parts.
     pub fn with_last_line(&self) -> String {
         self.unsaid().last().map_or_else(|| self.to_string(), |line| format!("{self}: {line}"))
     }
 
-    /// What it printed beside what is said already.
+    /// The output lines to show in addition to the description. Empty if the description already has the messages of
+    /// parts.
     pub fn unsaid(&self) -> impl DoubleEndedIterator<Item = &String> {
         self.output.iter().filter(|_| self.parts.is_empty())
     }
 
-    /// What is wrong around parts that work.
+    /// Problems that parts report although `status` succeeded.
     pub(crate) fn troubles(&self) -> &[String] {
         if self.hook == Hook::Status && self.outcome.is_success() { &self.parts } else { &[] }
     }
 
-    /// `status` did not say whether the resource runs.
+    /// Whether this is a `status` run that failed to report whether the resource runs.
     pub fn is_of_status(&self) -> bool {
         self.hook == Hook::Status && !self.is_end && !self.outcome.is_success()
     }
 }
 
-/// "start: exit code 1", "status: unit nginx: does not run"
+/// Examples: "start: exit code 1", "status: unit nginx: does not run".
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.is_end && self.parts.is_empty() {
@@ -78,13 +84,13 @@ impl fmt::Display for Failure {
     }
 }
 
-/// What the parts of a resource have said that do not work. `output`: all that a call for them has printed.
+/// Extracts the fault messages of the resource's parts from `output`, the complete output of one hook run.
 pub(crate) fn said_by_parts(exec: &Program, output: &[String]) -> Vec<String> {
     let names = names_of_parts(exec);
     let (mut said, mut last) = (Vec::new(), None);
     for line in output {
         match is_fault_of(&names, line) {
-            // What a script among the parts has printed stands before the word that it has failed.
+            // A script part prints its own output before the line that reports its failure, so append its last line.
             true if line.starts_with(EXEC) => {
                 said.push(last.take().map_or_else(|| line.clone(), |last: &String| format!("{line}: {last}")));
             }
@@ -96,20 +102,20 @@ pub(crate) fn said_by_parts(exec: &Program, output: &[String]) -> Vec<String> {
     said
 }
 
-/// How the parts of a resource begin what they say.
+/// The names of the resource's parts. Each part begins its output lines with its name.
 pub fn names_of_parts(exec: &Program) -> Vec<String> {
     let Program::Parts(parts) = exec else { return Vec::new() };
     parts.iter().map(Part::to_string).collect()
 }
 
-/// Whether one of these parts says in this line that it does not work.
+/// Whether `line` is a fault message from one of the parts in `names`.
 pub fn is_fault_of(names: &[String], line: &str) -> bool {
     let said = names.iter().find_map(|name| line.strip_prefix(name.as_str())?.strip_prefix(": "));
     said.is_some_and(|said| said != PART_RUNS)
 }
 
-/// What came of a call, with the meaning of an exit code of `status` that is neither 0 nor 1. `parts`: what those have said that do not work. Their
-/// exit code is a word between them and hastmon.
+/// Describes the outcome of a hook run, and explains an exit code of `status` other than 0 or 1. If there are fault
+/// messages in `parts`, they replace the exit code, which is only an internal signal from the parts to hastmon.
 pub(crate) fn in_words(hook: Hook, outcome: &Outcome, parts: &[String]) -> String {
     match (hook, outcome) {
         (_, Outcome::Ended(Exit::Code(_))) if !parts.is_empty() => parts.join("; "),
@@ -121,7 +127,8 @@ pub(crate) fn in_words(hook: Hook, outcome: &Outcome, parts: &[String]) -> Strin
     }
 }
 
-/// What an exit code of `status` means here, when that is neither 0 nor 1; and what the script has to do if it means something else.
+/// Explains how hastmon interprets an exit code of `status` other than 0 or 1, and how to fix a script that means
+/// something else by it.
 pub fn meaning(code: i32) -> Option<String> {
     let of_shell = match code {
         126 => Some("a program in the script cannot be run".to_string()),
@@ -145,22 +152,22 @@ pub fn meaning(code: i32) -> Option<String> {
     ))
 }
 
-/// The last failure of each kind that still matters.
+/// The last failure of each kind that is still relevant.
 #[derive(Debug, Default)]
 pub(crate) struct Failures {
     start: Option<Failure>,
     stop: Option<Failure>,
     status: Option<Failure>,
-    /// What `status` said when the resource had ended by itself, last.
+    /// The `status` run that found the most recent unexpected exit of the resource.
     end: Option<Failure>,
-    /// By the last `status` it runs, and nobody has stopped it since.
+    /// The last `status` reported the resource as running, and it has not been stopped since.
     runs: bool,
-    /// `status` has spoken since the last `start`, and did not say that the resource runs.
+    /// `status` has run since the last `start` and did not report the resource as running.
     is_start_doubted: bool,
 }
 
 impl Failures {
-    /// A call of `exec` is over, and has printed this.
+    /// Records a finished hook run of `exec`, with its output.
     pub(crate) fn note(&mut self, Finished { hook, outcome, .. }: &Finished, exec: &Program, output: &[String]) {
         let skip = output.len().saturating_sub(LINES);
         let call = || Failure {
@@ -174,15 +181,17 @@ impl Failures {
             self.runs = false;
         }
         match hook {
-            // Done on purpose.
+            // The hook was interrupted on purpose, which is not a failure.
             Hook::Start | Hook::Stop | Hook::Kill | Hook::Status if *outcome == Outcome::CutShort => {}
             Hook::Start => (self.start, self.is_start_doubted) = (Some(call()), false),
             Hook::Stop | Hook::Kill => self.stop = (!outcome.is_success()).then(call),
             Hook::Status => {
-                // What works may be in trouble: a part says so, such as an address that another host has, too.
+                // A running resource can still have a problem that a part reports, such as an address that another host
+                // also has.
                 let is_troubled = outcome.is_success() && !said_by_parts(exec, output).is_empty();
                 self.status = (is_troubled || !outcome.is_expected(Hook::Status)).then(call);
-                // One that takes too long to answer tells of the machine.
+                // Only an exit code counts here: a `status` that times out indicates a problem of the host, not of the
+                // resource.
                 if let Outcome::Ended(Exit::Code(code)) = outcome {
                     let ran = core::mem::replace(&mut self.runs, *code == 0);
                     if ran && !self.runs {
@@ -203,23 +212,24 @@ impl Failures {
         }
     }
 
-    /// The trouble that parts have which work, by the last `status`.
+    /// Problems that working parts reported in the last `status` run.
     pub(crate) fn troubles(&self) -> &[String] {
         self.status.as_ref().map_or(&[], Failure::troubles)
     }
 
-    /// What has ended before the first `status` after its `start` says why only then.
+    /// If the resource exits before the first `status` after its `start`, only that `status` shows the cause. Adds the
+    /// cause to the `start` failure.
     fn add_last_words(&mut self, exec: &Program, output: &[String]) {
         if let Some(start) = self.start.as_mut().filter(|start| start.outcome.is_success() && !self.is_start_doubted) {
             start.parts = said_by_parts(exec, output);
         }
     }
 
-    /// What matters now: the call that keeps the resource from running or from being stopped first. `ends_often`: it does not stay up, and what it said
-    /// at its last end matters as well.
+    /// The failures that are relevant now, beginning with those that keep the resource from starting or stopping. If
+    /// `ends_often` is set, the resource keeps exiting, and its last unexpected exit is included too.
     pub(crate) fn told(&self, ends_often: bool) -> impl Iterator<Item = &Failure> {
         let start = self.start.as_ref().filter(|start| !start.outcome.is_success() || self.is_start_doubted);
-        // While it is down `status` may say the same.
+        // While the resource is down, the `status` failure may have the same message, so do not report both.
         let end = self.end.as_ref().filter(|_| ends_often && self.status.is_none());
         [start, self.stop.as_ref(), self.status.as_ref(), end].into_iter().flatten()
     }
@@ -247,7 +257,7 @@ mod tests {
         assert_eq!(told(&failures), ["start: exit code 1 [b/c/d/e/no such device]"]);
         note(&mut failures, Hook::Status, 0, "");
         assert_eq!(told(&failures), [""; 0]);
-        // It runs no more, and nobody has called start since.
+        // The resource has stopped running, but `start` has not been called again.
         note(&mut failures, Hook::Status, 1, "");
         assert_eq!(told(&failures), [""; 0]);
     }
@@ -308,16 +318,16 @@ mod tests {
         failures.note(&finished(Hook::Status, 0), &exec, &[]);
         failures.note(&finished(Hook::Status, 1), &exec, &[words.to_string()]);
         let end = format!("status: {words}");
-        // It has just been started again, and runs for a moment.
+        // The resource has just been restarted and runs for a moment.
         failures.note(&finished(Hook::Start, 0), &exec, &[]);
         failures.note(&finished(Hook::Status, 0), &exec, &[]);
         assert_eq!((told(&failures, true), told(&failures, false)), (Vec::from([end.clone()]), Vec::new()));
         assert!(!failures.told(true).cloned().collect::<Vec<_>>()[0].is_of_status(), "it does say whether it runs");
-        // What somebody has stopped has not ended by itself.
+        // A deliberate stop is not an unexpected exit.
         failures.note(&finished(Hook::Stop, 0), &exec, &[]);
         failures.note(&finished(Hook::Status, 1), &exec, &["stopped".to_string()]);
         assert_eq!(told(&failures, true), [end]);
-        // A script may have nothing to say.
+        // A script may print nothing.
         let mut failures = Failures::default();
         note(&mut failures, Hook::Status, 0, "");
         note(&mut failures, Hook::Status, 1, "");
@@ -333,7 +343,7 @@ mod tests {
         failures.note(&finished(Hook::Start, 0), &exec, &[]);
         failures.note(&finished(Hook::Status, 1), &exec, &[words.to_string()]);
         assert_eq!(failures.told(false).cloned().collect::<Vec<_>>()[0].to_string(), format!("start: {words}"));
-        // Nothing new is said of one that was not started again.
+        // Without another `start`, the reported failure does not change.
         failures.note(&finished(Hook::Status, 1), &exec, &[]);
         assert_eq!(failures.told(false).cloned().collect::<Vec<_>>()[0].to_string(), format!("start: {words}"));
     }
@@ -350,7 +360,7 @@ mod tests {
             let told = "status: unit nginx: does not run".to_string();
             (told.clone(), told)
         });
-        // What does not come from a part is told as of a script.
+        // Output that does not come from a part is reported like the output of a script.
         failures.note(&finished(Hook::Start, 1), &exec, &lines[..1]);
         assert_eq!(
             failures.told(false).cloned().collect::<Vec<_>>()[0].with_last_line(),
@@ -368,7 +378,7 @@ mod tests {
             assert!(said.contains(who) && said.contains("must exit with 1"), "{said}");
         }
         assert!(meaning(2).unwrap().contains("cannot tell") && meaning(0).is_none() && meaning(1).is_none());
-        // Of other calls it says nothing.
+        // Exit codes of other hooks are not explained.
         assert_eq!(in_words(Hook::Start, &Outcome::Ended(Exit::Code(3)), &[]), "exit code 3");
     }
 

@@ -1,9 +1,11 @@
-//! Whom the fence script is called for: a node that may hold the lease, has not given it back, and has not been heard for a whole lease by a
-//! majority of the nodes. Of two nodes there is no majority without the other: there it is the other one, whatever it held.
+//! Decides which nodes to fence. A node is fenced if it may hold the lease, has not released it, and has not been heard
+//! by a quorum for a full lease time. With two nodes there is no quorum without the peer, so a silent peer is fenced
+//! whether or not it held the lease.
 //!
-//! Every daemon notes who has its vote and when it heard whom, and says with each answer whom it misses (`Fence::missed`). The node that takes
-//! over counts that ([`Testimony`]) and decides here. All of it lives in the supervisor, so that a call outlives the tenure that wanted it; nothing
-//! of it is on disk.
+//! Every daemon tracks which node has its vote and when it last heard each node, and lists the nodes that it misses in
+//! every reply (`Fence::missed`). The node that takes over counts these reports ([`Testimony`]) and decides here. This
+//! state belongs to the supervisor, so that a run of the fence script outlives the role machine that needed it. Nothing
+//! is stored on disk.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -24,47 +26,50 @@ pub(crate) mod rivals;
 pub use missed::Missed;
 use rivals::{CallStage, Rivals};
 
-/// After a call that failed there is a pause, twice as long each time: what a switch that restarts takes, and no more lines in the log than are read.
+/// Delay after the first failed fence attempt; it doubles with each failure. This gives a restarting power switch time
+/// and keeps the log readable.
 const FIRST_PAUSE: Duration = Duration::from_secs(5);
 const LONGEST_PAUSE: Duration = Duration::from_secs(60);
-/// A tenure that is awake has a turn at every second heartbeat at least.
+/// A role machine that is not in steady mode runs a step at least once in this many heartbeats.
 const REPORT_BEATS: u32 = 2;
-/// Who wakes later than by this part of a lease was asleep, and has heard nobody meanwhile.
+/// If a timer fires more than `lease` divided by this value late, this process was stalled and could not hear any node
+/// meanwhile.
 const LATE_PARTS: u32 = 8;
 
-/// Whom the other nodes miss, by their last answers.
+/// The nodes that the peers miss, according to their latest replies.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Testimony {
-    /// When each has answered last.
+    /// The time of each peer's latest reply.
     answered: Vec<(String, Instant)>,
-    /// Those that say whom they miss.
+    /// The peers whose replies include a list of missed nodes.
     witnesses: Vec<String>,
     missed: BTreeMap<String, MissedBy>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct MissedBy {
-    /// The highest epoch for which it has got a vote.
+    /// The highest epoch for which the missed node received a vote.
     epoch: u64,
-    /// Those that say so,
+    /// The peers that report the node as missed.
     nodes: Vec<String>,
-    /// and those of them that have been in touch with this node for a whole lease. After an outage all miss all.
+    /// The subset of `nodes` that has been connected to this node for a full lease time. Right after an outage, every
+    /// node misses every other.
     sure: Vec<String>,
     is_fenced: bool,
 }
 
-/// Another node, as a tenure knows it.
+/// The role machine's view of one peer.
 pub(crate) struct Witness<'a> {
     pub(crate) node: &'a str,
-    /// Since when there is a connection to it.
+    /// When the connection to the peer was established.
     pub(crate) since: Instant,
     pub(crate) answered: Instant,
-    /// Its last answer, while it is connected.
+    /// The peer's latest reply, while it is connected.
     pub(crate) heard: Option<&'a Heard>,
 }
 
 impl Testimony {
-    /// `voters`: the digest of those that are counted here.
+    /// Collects the peers' reports. `voters` is the digest of this node's voter set.
     pub(crate) fn of<'a>(
         now: Instant,
         settings: &Resource,
@@ -77,12 +82,14 @@ impl Testimony {
             testimony.answered.push((node.to_string(), answered));
             let Some(heard) = heard else { continue };
 
-            // It would not vote with this node, and the holder may have a majority of the nodes that it counts.
+            // This peer uses another voter set. It would not vote with this node, and the holder may have a quorum in
+            // that set.
             if heard.counts_others_than(voters) {
                 continue;
             }
             testimony.witnesses.extend(heard.misses.is_some().then(|| node.to_string()));
-            // Who hears a primary asks at every third heartbeat: by now the others may hear whom they missed then.
+            // Ignore old replies. A node that hears a primary polls only every third heartbeat, and the peer may have
+            // heard the missed node since.
             if now.since(answered) > settings.heartbeat_interval * 3 / 2 {
                 continue;
             }
@@ -98,66 +105,68 @@ impl Testimony {
     }
 }
 
-/// A node of an older version says only for how long its vote is still bound: what is left without a renewal for a whole lease is the time of `stop`.
+/// Derives the missed nodes from the reply of an older version, which reports only how long its vote stays bound. After
+/// a full lease time without a renewal, at most the stop budget remains.
 fn missed_by_older(heard: &Heard, settings: &Resource) -> Vec<Missed> {
     let holder = heard.bound.iter().filter(|_| heard.bound_for <= settings.last_budget());
     holder.map(|node| Missed { node: node.clone(), epoch: heard.epoch, is_fenced: false }).collect()
 }
 
-/// Another node, as the supervisor knows it.
+/// The fencing state of one peer.
 #[derive(Debug, Default)]
 struct Other {
-    /// When it was heard last, or from when on it is listened for.
+    /// The start of the peer's silence: when it was last heard, or when this node began to listen for it.
     heard: Instant,
-    /// When it was heard last, if ever.
+    /// When the peer was really last heard, if ever.
     answered: Instant,
-    /// It has been heard since this daemon began.
+    /// The peer has been heard since this daemon started.
     is_known: bool,
-    /// It has ended in order, and nothing of it was heard since: it runs nothing.
+    /// The peer shut down in order and has not been heard since, so it runs nothing.
     has_left: bool,
-    /// By its last answer it keeps its vote, and has nothing to stop.
+    /// According to its latest reply, the peer has pinned its vote and has nothing to stop.
     only_votes: bool,
-    /// It has the vote of this node for this epoch, or had it until that ran out, and has not given it back.
+    /// The epoch for which the peer got this node's vote and has not released it. The vote may have expired since.
     epoch: Option<u64>,
-    /// For how long it asked.
+    /// The hold that the peer requested.
     hold: Duration,
 }
 
 impl Other {
-    /// By how much its times are longer than those of the file here. Of two nodes it goes first by that, while it holds the lease.
+    /// How much the peer's hold exceeds the locally configured one. With two nodes this counts only while the peer
+    /// holds the lease, so that the holder fences first.
     fn longer(&self, settings: &Resource) -> Duration {
         let is_holder = self.epoch.is_some() || !is_pair(settings.nodes.len());
         if is_holder { self.hold.saturating_sub(terms(settings).hold()) } else { Duration::ZERO }
     }
 
-    /// How long it is missed before it may be fenced.
+    /// How long the peer must be silent before it may be fenced.
     fn limit(&self, settings: &Resource) -> Duration {
         with_drift(settings.lease + self.longer(settings))
     }
 }
 
-/// A node that the script is called for.
+/// The fencing of one node: pending, running or completed.
 #[derive(Debug)]
 struct Job {
     epoch: u64,
-    /// When it was found to be gone.
+    /// When the node was found to be gone.
     since: Instant,
     stage: Stage,
-    /// Calls that have failed.
+    /// The number of failed attempts.
     failed: u32,
-    /// The resource for which a call has failed that would have counted for this one.
+    /// The resource whose failed run of the shared fence script would have counted for this resource too.
     failed_for: Option<String>,
-    /// When it was called last, unless the node has been heard since.
+    /// When the script was last started; cleared if the node is heard after that.
     called: Option<Instant>,
-    /// What the administrator knows of it.
+    /// The events already logged for this job.
     told_of: Told,
-    /// Of two nodes: when it may be called, and how long after that again.
+    /// Two nodes only: the time slot in which the script may run, and the interval to the next slot.
     slot: Option<(Instant, Duration)>,
-    /// When the others were told that it is off.
+    /// When the peers were last notified that the node is fenced.
     told: Instant,
 }
 
-/// What the administrator has been told of a node that is missed: each once.
+/// The events already logged about a missed node. Each is logged only once.
 #[derive(Debug, Default)]
 struct Told {
     call: bool,
@@ -166,32 +175,33 @@ struct Told {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
-    /// As long as its reasons hold.
+    /// The script will run at this time, if the reasons for fencing still apply.
     Due(Instant),
     UnderWay,
-    /// It was off at this time, for certain.
+    /// The node was confirmed to be off at this time.
     Off(Instant),
 }
 
-/// What a decision goes by.
+/// The inputs of a fencing decision.
 #[derive(Debug)]
 pub(crate) struct View<'a> {
     pub(crate) me: &'a str,
     pub(crate) settings: &'a Resource,
-    /// Those in force.
+    /// The active voter set.
     pub(crate) voters: &'a Voters,
     pub(crate) testimony: Option<&'a Testimony>,
-    /// This node takes over as soon as it can, or has.
+    /// This node is primary, or will take over as soon as it can.
     pub(crate) wants: bool,
-    /// It holds the lease, or did until nobody heard it any more.
+    /// This node holds the lease, or held it until the other nodes stopped hearing it.
     pub(crate) is_holder: bool,
-    /// How many others would take over before it.
+    /// How many other nodes would take over before this one.
     pub(crate) rank: u32,
     pub(crate) rivals: &'a Rivals,
 }
 
 impl View<'_> {
-    /// Whether the script runs for a node, or has just failed, for any resource that shares it.
+    /// Whether the fence script is running for `node`, or has just failed, on behalf of any resource that shares the
+    /// script.
     fn is_called(&self, now: Instant, node: &str) -> bool {
         let heartbeat = self.settings.heartbeat_interval;
         self.rivals.call(self.settings, node).is_some_and(|call| match call.stage {
@@ -201,64 +211,67 @@ impl View<'_> {
         })
     }
 
-    /// The resource for which the script that this one shares has failed since then.
+    /// The resource whose run of the shared fence script for `node` failed at or after `since`.
     fn failed_for(&self, node: &str, since: Instant) -> Option<String> {
         let call = self.rivals.call(self.settings, node)?;
         matches!(call.stage, CallStage::Failed(at) if at >= since).then(|| call.resource.clone())
     }
 
-    /// What the others say of a node.
+    /// The peers' reports about `node`.
     fn missed(&self, node: &str) -> Option<&MissedBy> {
         self.testimony?.missed.get(node)
     }
 
-    /// How many voters are sure that they miss a node, and have not said so before this time.
+    /// How many voters reliably report `node` as missed, in a reply received at or after `since`.
     fn sure_since(&self, node: &str, since: Instant) -> usize {
         let answered = self.testimony.into_iter().flat_map(|told| &told.answered);
         let is_sure = |witness: &String| self.missed(node).is_some_and(|by| by.sure.contains(witness));
         answered.filter(|(witness, at)| *at >= since && is_sure(witness) && self.voters.contains(witness)).count()
     }
 
-    /// How many of these count. While the nodes are changed a tenure hears some that do not vote here yet.
+    /// How many of `nodes` are voters. During a membership change, the role machine also hears nodes that are not yet
+    /// voters here.
     fn count(&self, nodes: Option<&Vec<String>>) -> usize {
         nodes.into_iter().flatten().filter(|node| self.voters.contains(node)).count()
     }
 }
 
-/// What follows for the nodes that are missed.
+/// The result of a fencing decision.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Decision {
-    /// The script is called for them now.
+    /// The nodes for which the fence script must be run now.
     pub(crate) calls: Vec<String>,
-    /// They have just been turned off for another resource; with the epoch that each has held at most.
+    /// The nodes that were just fenced on behalf of another resource, each with the highest epoch that it may have
+    /// held.
     pub(crate) off: Vec<(String, u64)>,
 }
 
 #[derive(Debug, Default)]
 pub(crate) struct Fence {
-    /// Boxed: a map sets room aside for eleven.
+    /// The values are boxed because a `BTreeMap` node reserves space for eleven entries.
     others: BTreeMap<String, Box<Other>>,
     looked: Instant,
-    /// When the tenure has testified last.
+    /// When the role machine last delivered the peers' replies.
     told: Instant,
-    /// After a silence what comes first may have waited here, as long as this process stood still: what counts comes later.
+    /// Replies count only from this time on. The first replies after a gap may have been queued for as long as this
+    /// process was stalled.
     trusted_from: Instant,
     jobs: BTreeMap<String, Job>,
-    /// Why this host is the one that is cut off, as was found when the script was to be called last.
+    /// Why this host itself appears to be cut off, as found by the check before the latest fence attempt.
     pub(crate) cut_off: Option<String>,
 }
 
 impl Fence {
-    /// The nodes of the configuration. Silence counts from now on.
+    /// Starts tracking the configured nodes. The silence of a new node counts from `now`.
     pub(crate) fn listen_for(&mut self, now: Instant, me: &str, settings: &Resource) {
-        // One that has left the configuration with the vote of this node is waited for like any.
+        // Keep tracking a node that was removed from the configuration while it had this node's vote.
         self.others.retain(|node, other| settings.nodes.contains(node) || other.epoch.is_some());
         for node in settings.nodes.iter().filter(|node| *node != me) {
             self.others.entry(node.clone()).or_insert_with(|| Box::new(Other { heard: now, ..Other::default() }));
         }
     }
 
-    /// A node has said something. `is_idle`: it runs nothing, and wants no vote.
+    /// Records a message from `node`. `is_idle` means that the node runs nothing and requests no vote.
     pub(crate) fn heard(&mut self, at: Instant, node: &str, is_idle: bool) {
         if let Some(other) = self.others.get_mut(node) {
             (other.heard, other.is_known) = (other.heard.max(at), true);
@@ -268,37 +281,41 @@ impl Fence {
         }
     }
 
-    /// Its tenure beats to this node, or says that it ends.
+    /// Records whether `node` has announced its shutdown (`true`) or is sending heartbeats (`false`).
     pub(crate) fn note_end(&mut self, node: &str, has_left: bool) {
         self.others.get_mut(node).into_iter().for_each(|other| other.has_left = has_left);
     }
 
-    /// It has got the vote of this node.
+    /// Records that `node` got this node's vote.
     pub(crate) fn voted(&mut self, node: &str, epoch: u64, hold: Duration) {
         self.others.get_mut(node).into_iter().for_each(|other| (other.epoch, other.hold) = (Some(epoch), hold));
     }
 
-    /// It has given it back, or is off; says whether it was known to have it.
+    /// Records that `node` released the vote or was fenced. Returns whether it was known to have the vote, for `epoch`
+    /// or an earlier one.
     pub(crate) fn freed(&mut self, node: &str, epoch: u64) -> bool {
         self.others.get_mut(node).is_some_and(|other| other.epoch.take_if(|known| *known <= epoch).is_some())
     }
 
-    /// A pause is over: until now a node may have been away on purpose.
+    /// Restarts the silence timer of every peer, for example after a pause, during which a node may have been down on
+    /// purpose.
     pub(crate) fn listen_anew(&mut self, now: Instant) {
         self.others.values_mut().for_each(|other| other.heard = now);
     }
 
-    /// The daemon of a node has turned the tenure away: that host is well, whatever its file lacks.
+    /// Restarts the silence timer of peers whose daemon refused our session. Such a host is alive, whatever its
+    /// configuration lacks.
     pub(crate) fn note_refusal(&mut self, now: Instant, is_refused_by: impl Fn(&str) -> bool) {
         self.others.iter_mut().filter(|(node, _)| is_refused_by(node)).for_each(|(_, other)| other.heard = now);
     }
 
-    /// The daemon of a node was heard then, for another resource or too late for this one: its host lives.
+    /// Records that the host of `node` was alive at `at`: its daemon was heard for another resource, or too late for
+    /// this one.
     pub(crate) fn note_life(&mut self, at: Instant, node: &str) {
         self.others.get_mut(node).into_iter().for_each(|other| other.heard = other.heard.max(at));
     }
 
-    /// The tenure has had a turn. When others have answered is true however old it is.
+    /// Records the peers' replies after a step of the role machine. The time of a reply stays valid however old it is.
     pub(crate) fn note_answers<'a>(
         &mut self,
         now: Instant,
@@ -311,7 +328,8 @@ impl Fence {
             }
             self.heard(answered, node, false);
         }
-        // The first one may have waited long for the tenure of the daemon before, which alone has heard the answers meanwhile.
+        // The first step may have waited long for the previous daemon's role machine, which alone received the replies
+        // meanwhile.
         if self.told == Instant::default() {
             self.wake(now);
         }
@@ -321,7 +339,7 @@ impl Fence {
         self.told = now;
     }
 
-    /// Whether what it has heard may still be so: a calm one does not know.
+    /// Whether the role machine's view of the peers is current enough to use. It is not updated in steady mode.
     pub(crate) fn is_told(&self, now: Instant, settings: &Resource) -> bool {
         now >= self.trusted_from && self.is_recent(now, settings)
     }
@@ -330,17 +348,19 @@ impl Fence {
         now.since(self.told) <= settings.heartbeat_interval * REPORT_BEATS
     }
 
-    /// Somebody is to be fenced, or being fenced: that takes a tenure that is awake.
+    /// Whether fencing is pending or running. The role machine must then stay out of steady mode.
     pub(crate) fn is_busy(&self) -> bool {
         self.jobs.values().any(|job| !matches!(job.stage, Stage::Off(_)))
     }
 
-    /// The resource has been calm, and nobody but a holder speaks to this daemon by itself at every heartbeat.
+    /// Restarts the silence timers when steady mode ends, except for nodes that have our vote. Only a holder contacts
+    /// this daemon at every heartbeat by itself.
     pub(crate) fn wake(&mut self, now: Instant) {
         self.others.values_mut().filter(|other| other.epoch.is_none()).for_each(|other| other.heard = now);
     }
 
-    /// Looked at twice in the silence of a node: who was asleep meanwhile notices.
+    /// The time of the next check. A peer's silence is checked halfway and at its limit, so that this process notices
+    /// if it was stalled meanwhile.
     fn next_look(&self, settings: &Resource) -> Option<Instant> {
         let matters = |other: &&Other| other.epoch.is_some() || is_fenced_pair(settings);
         let looks = self.others.values().map(Box::as_ref).filter(matters).flat_map(|other| {
@@ -367,7 +387,7 @@ impl Fence {
             && !self.was_asleep(now, settings)
     }
 
-    /// Whom this node misses, for those who ask.
+    /// The nodes that this node misses, for its replies to peers.
     pub(crate) fn missed(&self, now: Instant, settings: &Resource) -> Vec<Missed> {
         let voted = self.others.iter().filter_map(|(node, other)| Some((node, other.epoch?)));
         let missed = voted.filter(|(node, _)| self.is_silent(now, settings, node));
@@ -375,7 +395,8 @@ impl Fence {
         missed.map(|(node, epoch)| Missed { node: node.clone(), epoch, is_fenced: is_fenced(node) }).collect()
     }
 
-    /// Whom the script is to be called for now, and who is off without that.
+    /// Decides for which nodes the fence script must run now, and which nodes are already fenced on behalf of another
+    /// resource.
     pub(crate) fn decide(&mut self, now: Instant, view: &View<'_>) -> Decision {
         if self.was_asleep(now, view.settings) {
             self.listen_anew(now);
@@ -415,7 +436,7 @@ impl Fence {
         for (node, job) in &mut self.jobs {
             job.failed_for = job.failed_for.take().or_else(|| view.failed_for(node, job.since));
             let by = view.missed(node);
-            // Who is alone now does not know whether the others hear it again.
+            // A node that is now without a quorum cannot know whether the others hear the target again.
             let is_missed =
                 is_pair(view.voters.len()) || 1 + view.count(by.map(|by| &by.nodes)) >= view.voters.majority();
             match &mut job.stage {
@@ -424,11 +445,12 @@ impl Fence {
                     decision.off.push((node.clone(), job.epoch));
                 }
                 Stage::Due(at) if now < *at => {}
-                // For another resource. If that comes to nothing, it is tried for this one as if it had been tried before.
+                // The script runs, or has just failed, for another resource. Retry later, as if the attempt had been
+                // for this resource.
                 Stage::Due(at) if view.is_called(now, node) => {
                     *at = job.slot.as_mut().map_or(now + view.settings.heartbeat_interval, |slot| next_slot(now, slot));
                 }
-                // It may be by another node.
+                // Wait: another node may be fencing the target, or current reports from a quorum are missing.
                 Stage::Due(at) if by.is_some_and(|by| by.is_fenced) || !is_missed || view.testimony.is_none() => {
                     *at = now + view.settings.heartbeat_interval
                 }
@@ -442,24 +464,28 @@ impl Fence {
         decision
     }
 
-    /// The epoch that a node has held at most, when it is to be fenced.
+    /// If `node` must be fenced, returns the highest epoch that it may have held.
     fn is_gone(&self, now: Instant, view: &View<'_>, node: &str) -> Option<u64> {
         let other = self.others.get(node).filter(|_| self.is_silent(now, view.settings, node))?;
         if is_pair(view.voters.len()) {
-            // Without a tenure it says no last word. A holder does not need one: it has the vote that is kept, and nobody there would turn it off.
+            // A peer without a role machine does not announce its shutdown. A holder does not need that announcement:
+            // it has the peer's pinned vote, and nothing on the peer would fence it.
             let is_harmless = other.has_left || (view.is_holder && other.only_votes && view.rivals.has_ended(node));
-            // Who has just begun and never heard it knows nothing of it: two nodes that are cut off would switch each other off for ever.
+            // Never fence a peer that was not heard since this daemon started. Two partitioned nodes would otherwise
+            // fence each other forever.
 
             return (other.is_known && !is_harmless).then(|| other.epoch.unwrap_or_default());
         }
         let by = view.missed(node);
         let epoch = other.epoch.into_iter().chain(by.map(|by| by.epoch).filter(|epoch| *epoch > 0)).max()?;
-        // One that has said so earlier may have heard it since, and have carried its lease while this node did not.
+        // Count only recent reports. A voter that reported earlier may have heard the node since, and renewed its lease
+        // without this node.
         let sure = view.sure_since(node, other.heard + other.limit(view.settings));
         (1 + sure >= view.voters.majority()).then_some(epoch)
     }
 
-    /// Whether what was found out before may still be so: nobody says otherwise.
+    /// Whether `node` may still be gone: it is still silent, and the peers' reports do not rule out a quorum that
+    /// misses it.
     fn may_be_gone(&self, now: Instant, view: &View<'_>, node: &str) -> bool {
         let witnesses = view.count(view.testimony.map(|told| &told.witnesses));
         let heard_by = witnesses.saturating_sub(view.count(view.missed(node).map(|by| &by.nodes)));
@@ -467,8 +493,9 @@ impl Fence {
         self.is_silent(now, view.settings, node) && (is_pair(view.voters.len()) || may_miss >= view.voters.majority())
     }
 
-    /// Another resource has had it turned off, and nothing was heard of it since. Of more than two it may have come back unheard, won a new lease, and
-    /// be missed for that one: this takes a whole lease from the call.
+    /// Whether `node` was fenced on behalf of another resource and has not been heard since. With more than two nodes,
+    /// it may have returned unnoticed, won a new lease and gone missing again. That takes a full lease time from the
+    /// start of the script, so later jobs do not count.
     fn is_just_off(&self, view: &View<'_>, node: &str, job: &Job) -> bool {
         let Some((call, other)) = view.rivals.call(view.settings, node).zip(self.others.get(node)) else {
             return false;
@@ -479,7 +506,8 @@ impl Fence {
 
     fn delay(&self, view: &View<'_>, node: &str) -> Duration {
         let goes_first = view.rivals.goes_first(view.me, node);
-        // It has this host turned off for a resource of these two alone, by the times of that.
+        // If the peer goes first, it fences this host for a two-node resource, using that resource's times. Wait for
+        // that.
         let done_after = view.rivals.fences_within(node).filter(|_| goes_first == Some(false));
         let its_turn = done_after.unwrap_or_default().saturating_sub(with_drift(view.settings.lease));
         if !is_pair(view.voters.len()) {
@@ -488,7 +516,8 @@ impl Fence {
         }
         let holds = self.others.get(node).is_some_and(|other| other.epoch.is_some());
         let steps = match (goes_first, holds, view.is_holder) {
-            // For all that it may run, or either would turn the other one off for something else.
+            // Use one order for all resources of the two hosts. Otherwise each host would fence the other for a
+            // different resource.
             (Some(is_first), ..) => u32::from(!is_first),
             (None, false, true) => 0,
             (None, false, false) if view.me > node => 2,
@@ -497,7 +526,8 @@ impl Fence {
         its_turn.max(head_start(view.settings) * steps)
     }
 
-    /// Of two nodes the other one was turned off for its silence alone. Those that have been heard since the script was called, each told once: it is not to go on.
+    /// Two nodes only: returns the nodes that were heard since their fence script started, each once. Their silence was
+    /// the only reason for fencing, so the script must be aborted.
     pub(crate) fn heard_since(&mut self, settings: &Resource) -> Vec<String> {
         if !is_pair(settings.nodes.len()) {
             return Vec::new();
@@ -512,7 +542,7 @@ impl Fence {
         back
     }
 
-    /// The script has ended; the epoch that the node has held at most, if it is off.
+    /// Handles the exit of the fence script. If the node is now off, returns the highest epoch that it may have held.
     pub(crate) fn on_exit(&mut self, now: Instant, node: &str, is_off: bool) -> Option<u64> {
         let job = self.jobs.get_mut(node).filter(|job| job.stage == Stage::UnderWay)?;
         if is_off {
@@ -533,7 +563,7 @@ impl Fence {
         (job.stage, job.called) = (Stage::Due(due), None);
     }
 
-    /// Nodes that are off, and missed by others that have not heard that.
+    /// Returns the fenced nodes that peers still report as missed, so that those peers can be notified again.
     pub(crate) fn tell_again(&mut self, now: Instant, settings: &Resource, told: &Testimony) -> Vec<(String, u64)> {
         let is_due = |(node, job): &(&String, &mut Job)| {
             let is_missed = told.missed.get(*node).is_some_and(|by| by.epoch <= job.epoch);
@@ -548,67 +578,67 @@ impl Fence {
             .collect()
     }
 
-    /// A node that is to be fenced, and could not be so far.
+    /// A node that must be fenced, and for which all attempts so far have failed.
     pub(crate) fn fails(&self) -> Option<&str> {
         let fails = |job: &Job| job.failed > 0 && !matches!(job.stage, Stage::Off(_)) && self.cut_off.is_none();
         self.jobs.iter().find(|(_, job)| fails(job)).map(|(node, _)| node.as_str())
     }
 
-    /// The same where the call was that of another resource, with the name of that.
+    /// Like `fails`, but for an attempt on behalf of another resource. Returns the node and that resource.
     pub(crate) fn fails_for(&self) -> Option<(&str, &str)> {
         let mut open = self.jobs.iter().filter(|(_, job)| !matches!(job.stage, Stage::Off(_)));
         open.find_map(|(node, job)| Some((node.as_str(), job.failed_for.as_deref()?)))
     }
 
-    /// By how much a node is waited for longer than the file here says.
+    /// How much longer than locally configured this node waits before it fences `node`.
     pub(crate) fn waits_longer(&self, settings: &Resource, node: &str) -> Duration {
         self.others.get(node).map_or(Duration::ZERO, |other| with_drift(other.longer(settings)))
     }
 
-    /// How long ago a node was heard that has been heard at all.
+    /// The time since `node` was last heard; `None` if it was never heard.
     pub(crate) fn silent_for(&self, now: Instant, node: &str) -> Option<Duration> {
         self.others.get(node).filter(|other| other.is_known).map(|other| now.since(other.answered))
     }
 
-    /// Whether this is the first time that the script is called for a node since that is missed.
+    /// Returns `true` only for the first fence attempt since `node` went missing.
     pub(crate) fn is_first_call(&mut self, node: &str) -> bool {
         self.jobs.get_mut(node).is_some_and(|job| !core::mem::replace(&mut job.told_of.call, true))
     }
 
-    /// Whether this is the first time since then that there is a reason to spare it.
+    /// Returns `true` only the first time that fencing is skipped since `node` went missing.
     pub(crate) fn is_spared_first(&mut self, node: &str) -> bool {
         self.jobs.get_mut(node).is_some_and(|job| !core::mem::replace(&mut job.told_of.spared, true))
     }
 
-    /// Since when the script is being called for a node; `None`: it has been heard since.
+    /// When the running fence script for `node` started; `None` if none runs or the node has been heard since.
     pub(crate) fn called(&self, node: &str) -> Option<Instant> {
         self.jobs.get(node).filter(|job| job.stage == Stage::UnderWay)?.called
     }
 
-    /// The node that the script is being called for, and since when; one that has been heard since is spared.
+    /// The node that is being fenced, and since when. Excludes a node that has been heard since the script started.
     pub(crate) fn under_way(&self) -> Option<(&str, Instant)> {
         self.jobs.keys().find_map(|node| Some((node.as_str(), self.called(node)?)))
     }
 
-    /// One that was never heard, and is not fenced for its silence.
+    /// A node that was never heard, and is therefore not fenced for its silence.
     pub(crate) fn unknown(&self) -> Option<&str> {
         self.others.iter().find(|(_, other)| !other.is_known && !other.has_left).map(|(node, _)| node.as_str())
     }
 
-    /// A node that the script has turned off, and that has not been heard since.
+    /// A node that was fenced and has not been heard since.
     pub(crate) fn turned_off(&self) -> Option<&str> {
         self.jobs.iter().find(|(_, job)| matches!(job.stage, Stage::Off(_))).map(|(node, _)| node.as_str())
     }
 
-    /// A node that is off and has not been heard since: of two, it stands for its own vote.
+    /// A node that was fenced or shut down in order, and has not been heard since. With two nodes, its vote is assumed.
     pub(crate) fn off(&self) -> Option<&str> {
         let left = || self.others.iter().find(|(_, other)| other.has_left).map(|(node, _)| node.as_str());
         self.turned_off().or_else(left)
     }
 }
 
-/// When the script is called again that has failed. On both of two nodes in the same steps, and twice as far apart as they are from each other: however long it
-/// takes to fail, they never call it at the same time.
+/// Returns the time of the next attempt after a failure. Both of two nodes use the same intervals, which start at twice
+/// the offset between the nodes. They therefore never start the script at the same time, however long it takes to fail.
 fn next_slot(now: Instant, (slot, step): &mut (Instant, Duration)) -> Instant {
     while *slot <= now {
         *slot = *slot + *step;

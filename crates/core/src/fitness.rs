@@ -1,4 +1,5 @@
-//! What keeps a node from its part when a primary fails, as it tells the others. What it is, each finds out for itself (`supervisor/standby.rs`).
+//! The reasons why a node could not vote or take over if the primary failed, as reported to its peers. Each node
+//! determines its own (`resource/failover/outlook.rs`).
 
 use alloc::string::{String, ToString};
 use core::fmt;
@@ -6,7 +7,7 @@ use core::fmt;
 use crate::lease::Refusal;
 use crate::reason::{Kind, Reason};
 
-/// Letters of what another node says of itself that are read: it goes into logs and on terminals.
+/// The maximum length, in characters, of a reason received from a peer. The text ends up in logs and on terminals.
 pub(crate) const MAX_TOLD: usize = 300;
 
 /// Why no candidate could get a node's vote.
@@ -87,27 +88,29 @@ impl Kind for NoTakeover {
     }
 }
 
-/// What keeps a node from its part, in its own words. They stay the same as long as the reason does.
+/// A node's own reasons why it cannot vote or take over. Each text stays the same as long as its cause does.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Unfit {
-    /// Why nobody could have its vote.
+    /// Why the node cannot vote for anyone.
     pub vote: Option<Reason<NoVote>>,
-    /// Why it would not take over.
+    /// Why the node would not take over.
     pub takeover: Option<Reason<NoTakeover>>,
-    /// All that it lacks for that is the vote of the primary: it does take over what a primary gives up.
+    /// The only obstacle to a takeover is that it needs the primary's vote. The node does take over if the primary
+    /// gives up.
     pub needs_primary: bool,
-    /// Why it cannot tell whether the resource runs there.
+    /// Why the node cannot determine whether the resource runs on it.
     pub script: Option<String>,
-    /// Why a part of the resource cannot work there: an operator cannot have it there, either.
+    /// Why a part of the resource cannot work on the node. This also prevents an operator from moving the resource
+    /// there.
     pub parts: Option<String>,
-    /// What is wrong around the resource though it runs there: clients may not reach it, or it cannot write.
+    /// A problem around the resource although it runs on the node: clients may not reach it, or it cannot write.
     pub trouble: Option<String>,
     /// It reaches another node on the network of the resource's address. Reported only where nodes have several networks.
     pub reaches_network: bool,
 }
 
 impl Unfit {
-    /// It would take over what a primary gives up.
+    /// Whether the node would take over if the primary gave up.
     pub(crate) const fn would_follow(&self) -> bool {
         (self.takeover.is_none() || self.needs_primary) && self.parts.is_none()
     }
@@ -123,7 +126,8 @@ impl Unfit {
     }
 }
 
-/// Without control characters. What is too long ends with a whole word and says so: half a path would be taken for all of it.
+/// Removes control characters. Overlong text is cut after a whole word and marked with an ellipsis, because half a path
+/// could be mistaken for the full path.
 pub(crate) fn clean(text: &str) -> String {
     const MORE: &str = " ...";
     let letters = || text.chars().filter(|c| !c.is_control());

@@ -1,6 +1,6 @@
-//! The guardian of one resource, which administrators know as its worker: the process `hastmon: web (primary)`. It runs the hooks that its daemon tells it
-//! to run, and ends the resource when its [`Permit`] does (`runner.rs`). It has no connection, no key and no opinion: without a daemon it does what the
-//! last [`Will`] says.
+//! The state machine of the worker of one resource: the process `hastmon: web (primary)`. The worker runs the hooks
+//! that its daemon requests, and stops the resource when its [`Permit`] expires (`worker/runner.rs`). It has no network
+//! connection, no key and no policy of its own: without a daemon it follows the last [`Will`].
 
 pub(crate) mod charge;
 mod io;
@@ -29,31 +29,35 @@ use crate::time::{Duration, Instant};
 use crate::timing;
 use crate::types::{Role, State};
 
-/// What could not be ended is tried anew when the daemon has said nothing for so long, and then after twice the time: its accounts wait meanwhile.
+/// After a failed stop, the worker retries on its own once the daemon has been silent for this long. The delay then
+/// doubles, because the worker's reports queue up in the meantime.
 const FIRST_RETRY: Duration = Duration::from_secs(4);
 
-/// Without a daemon that goes on for so long, unless the next one comes: hastmon may have been removed, and the script with it.
+/// How long a worker without a daemon keeps retrying a failed stop, unless a new daemon starts. The time is limited
+/// because hastmon may have been uninstalled, together with the script.
 const TRIES_ALONE: Duration = Duration::from_secs(3600);
-/// Events that are kept for the case that a silent daemon dies: the end of a lease, and several rounds of `stop`.
+/// How many events are saved in case a silent daemon dies: enough for the expiry of a lease and several `stop`
+/// attempts.
 const MAX_UNHEARD: usize = 64;
 
-/// The guardian of one resource.
+/// The state machine of the worker of one resource.
 #[derive(Debug)]
 pub struct Guardian {
     charge: Charge,
     runner: Runner,
     will: Will,
     daemon: Daemon,
-    /// It exits as soon as nothing vital is under way.
+    /// The worker exits as soon as nothing critical is in progress.
     leaves: bool,
-    /// The fence script runs for this host. It would die of its next word if nobody read that.
+    /// The fence script is running against this host. The worker must stay, because the script would die on its next
+    /// write if nobody read its output.
     is_fencing: bool,
-    /// When it tries anew to end the resource, and after which pause.
+    /// When to retry stopping the resource. The next field is the current delay between retries.
     retry_at: Option<Instant>,
     retry_pause: Duration,
-    /// What the daemon was told last, with the deeds since.
+    /// The last report sent to the daemon, plus the worker events since then.
     account: Account,
-    /// What has happened at the end of the resource since the daemon spoke last.
+    /// Events from stopping the resource that occurred after the daemon's last request.
     unheard: Vec<(Instant, Event)>,
     now: Instant,
     out: Vec<Action>,
@@ -62,14 +66,15 @@ pub struct Guardian {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Daemon {
     There,
-    /// The next one is waited for until then, or until the permit ends.
+    /// The daemon is gone. The worker waits for a new one until this time, or until the permit expires.
     Awaited(Instant),
-    /// Until then a `stop` that fails is tried on.
+    /// The worker no longer waits for a daemon. It retries a failed `stop` until this time.
     Gone(Instant),
 }
 
 impl Guardian {
-    /// A guardian that begins. `prolonged`: see [`handle`](Self::handle). `was_killed`: the one before it has left its lock behind.
+    /// Creates a worker and handles its first request. For `prolonged`, see [`handle`](Self::handle). `was_killed`
+    /// means that the previous worker left its lock behind.
     pub fn new(
         now: Instant,
         mut charge: Charge,
@@ -98,9 +103,11 @@ impl Guardian {
         (guardian, actions)
     }
 
-    /// Something happened: what shall be done? `prolonged`: the last [`Deadline`](crate::daemon::Action::Deadline), read after the input has come.
+    /// Handles one input and returns the actions to perform. `prolonged` is the latest
+    /// [`Deadline`](crate::daemon::Action::Deadline), read after the input arrived.
     pub fn handle(&mut self, now: Instant, prolonged: Option<Instant>, input: Input) -> Vec<Action> {
-        // Before anybody looks at the clock: a majority carries the lease, whenever this is heard.
+        // Extend the permit before any deadline check: a quorum supports the extended lease, no matter how late the
+        // worker learns of it.
         let permit = if let Input::Brief(brief) = &input { brief.permit } else { self.runner.permit() };
         let prolong = |permit: Permit| Permit { until: permit.until.max(prolonged.unwrap_or_default()), ..permit };
         self.runner.set_permit(permit.map(prolong));
@@ -122,7 +129,7 @@ impl Guardian {
             }
             Input::FenceExited(exit, output) => self.fenced_itself(exit, output),
             Input::Watched(enough_for) => self.account.deeds.push(Deed::Watched(enough_for)),
-            // The next daemon must not believe that it runs.
+            // The next daemon must not assume that the resource is still running.
             Input::Noticed if self.daemon != Daemon::There && self.will.state == State::Run => {
                 self.will.state = State::Unknown
             }
@@ -134,18 +141,19 @@ impl Guardian {
         self.finish_turn(is_asked)
     }
 
-    /// When [`handle`](Self::handle) wants to be called with [`Input::Timer`], beside [`permit_ends`](Self::permit_ends).
+    /// When [`handle`](Self::handle) must next be called with [`Input::Timer`], in addition to
+    /// [`permit_ends`](Self::permit_ends).
     pub fn next_deadline(&self) -> Option<Instant> {
         let waits = if let Daemon::Awaited(until) = self.daemon { Some(until) } else { None };
         self.runner.next_deadline().into_iter().chain(waits).chain(self.retry_at).min()
     }
 
-    /// When it wants to be called unless the daemon has moved that on.
+    /// When the permit expires. The worker needs a timer input then, unless the daemon has extended the deadline.
     pub fn permit_ends(&self) -> Option<Instant> {
         self.runner.permit_ends()
     }
 
-    /// What a daemon is told that finds this guardian. `None`: it is ending.
+    /// The information for a new daemon that finds this worker. `None` if the worker is not waiting to be adopted.
     pub fn waiting(&self) -> Option<Waiting> {
         let heritage = self.will.waits.clone().filter(|_| matches!(self.daemon, Daemon::Awaited(_)))?;
         Some(Waiting {
@@ -158,27 +166,29 @@ impl Guardian {
         })
     }
 
-    /// The daemon is gone: what it may not have heard, for the history.
+    /// Takes the events that the daemon may have missed before it died, so that they can be added to the history.
     pub fn take_unheard(&mut self) -> Vec<(Instant, Event)> {
         core::mem::take(&mut self.unheard)
     }
 
-    /// The permit in force.
+    /// The current permit.
     pub const fn permit(&self) -> Option<Permit> {
         self.runner.permit()
     }
 
-    /// The epoch under which its hooks run. While the next daemon asks for a new one that is the one before, under which a `start` may still wait in line.
+    /// The epoch that hooks receive. While a new daemon requests a new epoch, this is still the previous one, under
+    /// which a `start` may be queued.
     pub const fn epoch(&self) -> Option<u64> {
         self.runner.epoch
     }
 
-    /// The settings in force.
+    /// The current configuration of the resource.
     pub fn resource(&self) -> &Resource {
         &self.charge.resource
     }
 
-    /// After how long a call that begins now is ended, for the script. The voters may have promised less than the file says by now.
+    /// The timeout of a hook that starts now, to be passed to the script. It may be shorter than the configured one if
+    /// the voters have promised less time.
     pub fn limit_of(&self, hook: Hook) -> Duration {
         self.runner.hooks().limits().of_hook(hook)
     }
@@ -193,12 +203,13 @@ impl Guardian {
         self.runner.is_in_haste()
     }
 
-    /// Whether it is known that the resource does not run here.
+    /// Whether the resource is known not to run on this node.
     pub fn has_stopped(&self) -> bool {
         self.will.state == State::Stopped
     }
 
-    /// Whether the next daemon has to hear of what may run here (`leftover.rs`); `None`: as before.
+    /// Whether the next daemon must be informed that the resource may be running here (`worker/leftover.rs`). `None`
+    /// means no change.
     pub fn leaves_something(&self) -> Option<bool> {
         match (self.will.state, self.charge.role) {
             (State::Stopped, Role::Primary | Role::Secondary) => Some(false),
@@ -207,7 +218,8 @@ impl Guardian {
         }
     }
 
-    /// Until when what runs here will have ended, unless the lease is renewed; `None` when no lease says so.
+    /// The time by which the resource will have stopped here unless the lease is renewed. `None` if no lease sets such
+    /// a time.
     pub fn guarded(&self) -> Option<Guarded> {
         let permit = self.permit().filter(|_| self.charge.in_haste)?;
         let renewed_before = hardware_watchdog::renewed_before(self.resource());
@@ -216,7 +228,7 @@ impl Guardian {
 
     fn obey(&mut self, now: Instant, brief: Brief) {
         self.account.number = brief.number;
-        // The daemon may not have heard yet that the permit has ended, and the resource with it.
+        // The daemon may not know yet that the permit has expired and the resource has been stopped.
         let has_ended = self.charge.role == Role::Primary && !self.runner.is_open() && self.has_stopped();
         if let Some(will) = brief.will.filter(|_| !has_ended) {
             self.will = *will;
@@ -255,7 +267,7 @@ impl Guardian {
         });
     }
 
-    /// Nobody has come in time, or nobody will.
+    /// Stops waiting for a new daemon if none has come in time, or if none will come.
     fn mind_wait(&mut self, now: Instant, is_dismissed: bool) {
         let Daemon::Awaited(until) = self.daemon else { return };
         if is_dismissed || now >= until || self.runner.expired(now).is_some() {
@@ -263,7 +275,8 @@ impl Guardian {
         }
     }
 
-    /// After the last try the daemon has another guardian go on. One that hangs or is gone does not.
+    /// Retries a failed stop after the last regular attempt. Normally the daemon starts another worker for that, but a
+    /// hung or dead daemon does not.
     fn try_on(&mut self, now: Instant, is_asked: bool) {
         let has_given_up = self.will.state == State::Failed && !self.runner.is_open() && !self.runner.is_ending();
         let at = self.retry_at.filter(|_| !is_asked).unwrap_or(now + self.retry_pause);
@@ -289,7 +302,7 @@ impl Guardian {
         }
     }
 
-    /// Does what the runner wants done. `output`: of the hook that has just ended.
+    /// Carries out the runner's pending steps. `output` is the output of the hook that has just ended.
     fn take_steps(&mut self, mut output: Vec<String>) {
         for step in self.runner.take_steps() {
             match step {
@@ -330,7 +343,8 @@ impl Guardian {
         }
     }
 
-    /// The daemon tells the administrator, where there is one.
+    /// Logs an event that a connected daemon would log itself. While the daemon is connected, the event is at most
+    /// saved, in case the daemon dies.
     fn tell_deed(&mut self, event: Event) {
         if self.daemon == Daemon::There { self.keep(&event) } else { self.event(event) }
     }
@@ -341,7 +355,8 @@ impl Guardian {
         }
     }
 
-    /// The resource may run here when another node starts it. What the administrator wants done about that needs no daemon.
+    /// Applies `on_stop_failure`, because the resource may still be running here when another node starts it. This
+    /// needs no daemon.
     fn on_stop_failure(&mut self) {
         if !self.charge.is_again {
             self.event(Event::MayStillRun);

@@ -1,8 +1,10 @@
-//! The timer of the hardware that resets this host unless it is fed (`hardware_watchdog`). It ends what no lease can end: a service on a host that
-//! has stood still as a whole, and wakes up when another node runs it.
+//! The hardware watchdog (`hardware_watchdog`): a timer that resets this host unless it is fed. It covers a case that a
+//! lease cannot: the whole host freezes, and wakes up with the resource still running after another node has started
+//! it.
 //!
-//! Decides for how long it may be fed. Each guardian promises until when what it runs will have ended, if its lease is not renewed; the host is
-//! reset by then unless the promise is kept. Feeding is the business of a process of its own, which needs nobody else.
+//! This module decides how long the timer may be fed. Each worker promises a time by which its resource will have
+//! stopped unless the lease is renewed. If the promise is not kept, the host is reset by that time. A separate process,
+//! which depends on no other, does the feeding.
 
 use alloc::collections::BTreeMap;
 use alloc::string::String;
@@ -13,58 +15,58 @@ use crate::config::Resource;
 use crate::time::{Duration, Instant};
 use crate::timing::terms;
 
-/// The hardware counts in seconds.
+/// The minimum timeout: the hardware counts in whole seconds.
 const SHORTEST: Duration = Duration::from_secs(1);
-/// No host needs longer to feed it, and some timers cannot count further.
+/// The maximum timeout. No host needs longer to feed the timer, and some timers cannot count further.
 const LONGEST: Duration = Duration::from_secs(60);
 
-/// What runs here, and under which promise.
+/// The time by which a resource that runs on this host must have stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Guarded {
-    /// It will have ended by then, unless its lease is renewed: from then on another node may run it.
+    /// The resource will have stopped by this time unless its lease is renewed. From then on, another node may run it.
     pub until: Instant,
-    /// There are always at least so long left when the lease is renewed in time.
+    /// If the lease is renewed on time, at least this much time always remains before `until`.
     pub renewed_before: Duration,
 }
 
-/// What a guardian says whenever it changes.
+/// A worker's message to the watchdog feeder, sent whenever its stop deadline changes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Promise {
-    /// Of which resource.
+    /// The name of the resource.
     pub resource: String,
-    /// The process of the guardian: one that has a successor speaks for itself alone.
+    /// The process id of the worker. A worker that has been replaced can withdraw only its own promise.
     pub worker: u32,
-    /// `None`: nothing runs here, or it is somebody else's business now.
+    /// The stop deadline. `None` if the resource does not run here, or this worker is no longer responsible for it.
     pub guarded: Option<Guarded>,
 }
 
-/// How long before its end a promise has been renewed, at the latest.
+/// The minimum time that remains until the stop deadline when the lease is renewed on time.
 pub(crate) fn renewed_before(resource: &Resource) -> Duration {
     terms(resource).hold().saturating_sub(resource.heartbeat_interval / 2)
 }
 
-/// How long the hardware shall wait for food: as long as it can and still be in time for every resource, because a host that stands still for a
-/// moment only shall live.
+/// The timeout to set in the hardware: the longest that still resets the host in time for every resource, so that a
+/// host survives a short freeze.
 pub fn limit<'a>(resources: impl Iterator<Item = &'a Resource>) -> Duration {
     let shortest = resources.map(renewed_before).min().unwrap_or(LONGEST);
     Duration::from_secs(shortest.as_secs()).clamp(SHORTEST, LONGEST)
 }
 
-/// Whether the hardware may be fed.
+/// Decides whether the hardware watchdog may be fed.
 #[derive(Debug)]
 pub struct Feeder {
-    /// So long after it was fed last it resets the host.
+    /// The hardware resets the host this long after it was last fed.
     limit: Duration,
     promises: BTreeMap<String, (u32, Guarded)>,
 }
 
 impl Feeder {
-    /// For a timer that waits for so long.
+    /// Creates a feeder for a hardware timer with this timeout.
     pub const fn new(limit: Duration) -> Self {
         Self { limit, promises: BTreeMap::new() }
     }
 
-    /// A guardian promises something, or has nothing to promise any more.
+    /// Records or withdraws the promise of a worker.
     pub fn hear(&mut self, Promise { resource, worker, guarded }: Promise) {
         match guarded {
             Some(guarded) => _ = self.promises.insert(resource, (worker, guarded)),
@@ -75,15 +77,16 @@ impl Feeder {
         }
     }
 
-    /// The resource for whose sake the timer must not be fed now: it would reset the host too late. Where it cannot be in time, because it counts in
-    /// seconds and the lease does not, it may be as late as its limit.
+    /// The resource, if any, because of which the timer must not be fed now: the reset would come after its stop
+    /// deadline. If the timeout is too long for the lease (the hardware counts in whole seconds), feeding continues
+    /// until the deadline, so the reset may be late by up to the timeout.
     pub fn starves_for(&self, now: Instant) -> Option<&str> {
         let reach = |guarded: &Guarded| if self.limit <= guarded.renewed_before { self.limit } else { Duration::ZERO };
         let is_late = |(_, (_, guarded)): &(&String, &(u32, Guarded))| now + reach(guarded) > guarded.until;
         self.promises.iter().find(is_late).map(|(resource, _)| resource.as_str())
     }
 
-    /// Nothing runs here that needs it.
+    /// Whether no resource on this host needs the watchdog.
     pub fn is_idle(&self) -> bool {
         self.promises.is_empty()
     }
@@ -105,7 +108,7 @@ mod tests {
     #[test]
     fn the_host_is_reset_when_the_promise_ends_and_not_for_a_shorter_stop() {
         let resource = |inside: &str| lease_config(&["b", "c"], "", inside).resources.remove(0);
-        // A lease of 3 s and a stop of 1 s, renewed at each second.
+        // A lease of 3 s and a stop budget of 1 s, renewed every second.
         assert_eq!(limit([resource("")].iter()), s(3));
         assert_eq!(limit([resource(""), resource("kill_timeout 300ms")].iter()), s(2));
         assert_eq!(limit([resource("heartbeat_interval 100ms lease 300ms stop_timeout 100ms")].iter()), s(1));
@@ -113,7 +116,7 @@ mod tests {
         let mut feeder = Feeder::new(s(2));
         assert_eq!(feeder.starves_for(START), None);
         feeder.hear(promise(7, Some(START + s(3))));
-        // Fed for the last time after 1 s, it resets the host after 3.
+        // The timer is last fed after 1 s, so it resets the host after 3 s.
         assert_eq!((feeder.starves_for(START + s(1)), feeder.starves_for(START + ms(1_001))), (None, Some("web")));
         feeder.hear(promise(7, Some(START + s(4))));
         assert_eq!(feeder.starves_for(START + ms(1_001)), None);
@@ -133,7 +136,7 @@ mod tests {
         let mut feeder = Feeder::new(s(2));
         feeder.hear(promise(7, Some(START + s(3))));
         feeder.hear(promise(8, Some(START + s(9))));
-        // The last word of the one before comes late.
+        // The last message of the previous worker arrives late.
         feeder.hear(promise(7, None));
         assert!(!feeder.is_idle() && feeder.starves_for(START + s(5)).is_none());
         feeder.hear(promise(8, None));

@@ -1,7 +1,7 @@
-//! The hooks of one resource: which one runs, which wait, how long each may take and what its end means.
+//! The hook queue of one resource: which hook runs, which ones wait, how long each may take, and what its exit means.
 //!
-//! One at a time and in order; only a `stop` goes ahead of others, because everything else can wait for it.
-//! Starting processes and sending signals is the caller's: this file returns [`HookAction`]s.
+//! Hooks run one at a time and in order. Only a `stop` jumps the queue, because everything else can wait for it. The
+//! caller starts the processes and sends the signals: this module only returns [`HookAction`]s.
 
 use alloc::borrow::Cow;
 use alloc::collections::VecDeque;
@@ -20,19 +20,24 @@ use crate::types::Role;
 
 /// After TERM a hook's processes get this long to clean up before KILL.
 pub const TERM_GRACE: Duration = Duration::from_secs(2);
-/// A process that KILL does not end within this time hangs in the kernel: the queue goes on without it.
+/// A process that survives KILL for this long is hanging in the kernel. The queue continues without it.
 pub const KILL_GRACE: Duration = Duration::from_secs(2);
 /// A hook that runs longer than this is reported, as hastmon 0.3 did.
 pub const REPORT_AFTER: Duration = Duration::from_secs(30);
-/// Hooks that may wait: more means that hooks take longer than the events that cause them, and old news help nobody.
+/// The queue length at which notifications are dropped. A longer queue means that hooks take longer than the events
+/// that cause them, and outdated notifications are useless.
 pub const MAX_WAITING: usize = 64;
-/// Complaints that may wait: `status` and `stop` stand behind them in the queue, and a friend may send any number.
+/// The maximum number of queued `complain` hooks. `status` and `stop` may have to wait behind them, and a host listed
+/// in `friends` can send any number of complaints.
 pub const MAX_WAITING_COMPLAINTS: usize = 8;
-/// Processes that KILL did not end. With so many left over, calls fail at once until one goes: each holds memory.
+/// The maximum number of killed hook processes that have not exited. At this limit, new hooks fail at once until one
+/// exits, because each one holds memory.
 pub const MAX_LEFT_OVER: usize = 4;
-/// A `stop` is tried even then: it is what keeps the resource from running twice. But not for ever.
+/// The higher limit of killed but unexited processes that applies to `stop`, which keeps the resource from running on
+/// two nodes.
 pub const MAX_LEFT_OVER_FOR_STOP: usize = 8;
-/// A call whose time is over as it begins would have to be looked at before it has begun.
+/// The minimum timeout for stopping. With a timeout of zero, a hook's deadline would be due before the hook has
+/// started.
 const LEAST_BUDGET: Duration = Duration::from_millis(1);
 
 /// An event that the exec script is called for.
@@ -44,27 +49,28 @@ pub enum Hook {
     Start,
     /// Stop the resource.
     Stop,
-    /// The lease is over: end the resource at once, at whatever cost to it. For scripts that know it, and for parts.
+    /// Stop the resource at once, even if that harms it, because the lease has expired. Used for scripts that support
+    /// it, and for parts.
     Kill,
-    /// Does it run? 0: yes, 1: no, anything else: unknown.
+    /// Check whether the resource runs. Exit code 0 means yes, 1 means no, and anything else means unknown.
     Status,
     /// A connection to a remote was made.
     Connect,
     /// A connection to a remote was lost.
     Disconnect,
-    /// A watchdog complained (on the watchdog and on the secondary that heard it).
+    /// A witness has complained. Runs on the witness and on the secondary that received the complaint.
     Complain,
     /// The role on this node has changed.
     Role {
-        /// The role before.
+        /// The previous role.
         old: Role,
-        /// The role now.
+        /// The new role.
         new: Role,
     },
 }
 
 impl Hook {
-    /// The names of all of them.
+    /// The names of all hooks.
     pub const NAMES: &[&str] = Self::VARIANTS;
 
     /// The first argument of the script.
@@ -81,28 +87,28 @@ impl Hook {
         arguments
     }
 
-    /// Ends the resource, in peace or not.
+    /// Whether this hook stops the resource, cleanly or by force.
     pub const fn ends(self) -> bool {
         matches!(self, Self::Stop | Self::Kill)
     }
 
-    /// Whether it is a hook of this kind. A `kill` is a `stop`, too.
+    /// Whether this hook is of the given kind. A `kill` also counts as a `stop`.
     pub(crate) fn is(self, kind: Self) -> bool {
         self == kind || (self, kind) == (Self::Kill, Self::Stop)
     }
 
-    /// Only tells the script of something: its end changes no state.
+    /// Whether this hook only informs the script, so that its result changes no state.
     pub(crate) const fn is_notice(self) -> bool {
         matches!(self, Self::Connect | Self::Disconnect | Self::Complain)
     }
 }
 
-/// How long each kind of hook may run.
+/// The timeout of each kind of hook.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Limits {
     pub(crate) start: Duration,
     pub(crate) stop: Duration,
-    /// `None`: the script knows no `kill`.
+    /// `None` if the script does not support `kill`.
     pub(crate) kill: Option<Duration>,
     pub(crate) status: Duration,
     pub(crate) other: Duration,
@@ -111,7 +117,7 @@ pub struct Limits {
 }
 
 impl Limits {
-    /// The limits that the configuration of `resource` sets.
+    /// The timeouts configured for `resource`.
     pub fn of(resource: &Resource) -> Self {
         Self {
             start: resource.start_timeout,
@@ -127,7 +133,8 @@ impl Limits {
         self.kill.is_some() || self.defaults.kill.is_some()
     }
 
-    /// The same, where the end of a lease leaves no more time than this.
+    /// These timeouts, with the one for `kill` (or for `stop`, if there is no `kill`) capped to the stop budget of a
+    /// lease.
     pub(crate) fn ending_within(mut self, budget: Duration) -> Self {
         if !self.knows_kill() {
             self.defaults = StopDefaults::default();
@@ -143,7 +150,7 @@ impl Limits {
         if is_advised { LONGEST_ADVISED_STOP } else { self.of_hook(hook) }
     }
 
-    /// The limit of a call.
+    /// The timeout of `hook`.
     pub fn of_hook(&self, hook: Hook) -> Duration {
         match hook {
             Hook::Start => self.start,
@@ -158,73 +165,74 @@ impl Limits {
 /// Why a hook is called, for its environment and the log.
 pub type Reason = Cow<'static, str>;
 
-/// One call of the script; `id` is never used twice within a guardian.
+/// One run of the script. An `id` is never used twice within a worker.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Call {
-    /// Names the call in signals and in its exit.
+    /// Identifies the run when it is signalled and when it exits.
     pub id: u64,
-    /// What is asked.
+    /// The hook to run.
     pub hook: Hook,
-    /// Why.
+    /// Why the hook is run.
     pub reason: Reason,
 }
 
-/// How the process of a hook ended, as the operating system tells it.
+/// How the process of a hook ended, as reported by the operating system.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[serde(rename_all = "snake_case")]
 pub enum Exit {
-    /// It returned this code.
+    /// The process exited with this code.
     #[error("exit code {0}")]
     Code(i32),
-    /// This signal ended it.
+    /// The process was terminated by this signal.
     #[error("ended by {}", SignalName(*.0))]
     Signal(i32),
-    /// It could not be started: why.
+    /// The process could not be started, for this reason.
     #[error("could not be started: {0}")]
     NotStarted(String),
 }
 
-/// What the end of a hook means.
+/// The result of a hook run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[serde(rename_all = "snake_case")]
 pub enum Outcome {
-    /// It ended by itself (or by a signal that was not ours).
+    /// The hook ended by itself, or by a signal that hastmon did not send.
     #[error("{0}")]
     Ended(Exit),
-    /// It was ended because it outlived its limit.
+    /// The hook was terminated because it exceeded this timeout.
     #[serde(rename = "timed_out_after_ms", with = "as_ms")]
     #[error("ended because it ran longer than its limit of {0:?}")]
     TimedOut(Duration),
-    /// It was ended because a `stop` could not wait for it.
+    /// The hook was terminated because a `stop` could not wait for it.
     #[error("cut short for a stop")]
     CutShort,
-    /// It outlived its limit and KILL as well: it hangs in the kernel.
+    /// The hook survived KILL: it is hanging in the kernel.
     #[error("hangs in the kernel: KILL did not end it")]
     Unkillable,
 }
 
 impl Outcome {
-    /// It did what was asked.
+    /// Whether the hook exited with code 0.
     pub const fn is_success(&self) -> bool {
         matches!(self, Self::Ended(Exit::Code(0)))
     }
 
-    /// It did what was asked, or is a `status` that says that the resource does not run.
+    /// Whether the hook succeeded, or is a `status` which reports that the resource does not run.
     pub const fn is_expected(&self, hook: Hook) -> bool {
         self.is_success() || matches!((hook, self), (Hook::Status, Self::Ended(Exit::Code(1))))
     }
 
-    /// It has not ended by itself in time.
+    /// Whether the hook failed to finish within its timeout.
     pub const fn hangs(&self) -> bool {
         matches!(self, Self::TimedOut(_) | Self::Unkillable)
     }
 
-    /// The script was not even asked: that says nothing of the resource.
+    /// Whether the script could not be started. Such an outcome says nothing about the resource.
     pub const fn is_unasked(&self) -> bool {
         matches!(self, Self::Ended(Exit::NotStarted(_)))
     }
 
-    /// The script does not work on this node, whatever the resource does: a standby could not tell what it has started.
+    /// Whether the script is unusable on this node, whatever the state of the resource. A standby with such a script
+    /// could not check a resource that it has started.
     pub const fn shows_broken_script(&self, hook: Hook) -> bool {
         self.is_unasked() || (matches!(hook, Hook::Status) && self.hangs())
     }
@@ -237,7 +245,7 @@ pub struct SignalName(pub i32);
 impl fmt::Display for SignalName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "signal {}", self.0)?;
-        // Those that have the same number everywhere.
+        // Only the signals that have the same number on all platforms.
         let name = match self.0 {
             1 => "HUP",
             2 => "INT",
@@ -256,31 +264,31 @@ impl fmt::Display for SignalName {
     }
 }
 
-/// A hook that is over.
+/// A finished hook run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Finished {
-    /// What was asked.
+    /// The hook that was run.
     pub hook: Hook,
-    /// What came of it.
+    /// The result of the run.
     pub outcome: Outcome,
-    /// How long it ran.
+    /// How long the hook ran.
     pub took: Duration,
 }
 
-/// What the queue wants done or told.
+/// An output of the hook queue, for the caller to carry out or report.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum HookAction {
     /// Start the script.
     Run(Call),
-    /// Send TERM to the process group of this call.
+    /// Send TERM to the process group of this hook run.
     Terminate(u64),
-    /// Send KILL to the process group of this call.
+    /// Send KILL to the process group of this hook run.
     Kill(u64),
-    /// This hook is over.
+    /// This hook has finished.
     Finished(Finished),
     /// This hook has been running for [`REPORT_AFTER`].
     Slow(Hook),
-    /// This hook will not run: too many wait.
+    /// This hook will not run, because the queue is full.
     Dropped(Hook),
 }
 
@@ -295,22 +303,22 @@ struct Running {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Stage {
-    /// Within its limit.
+    /// No signal has been sent yet.
     Free,
-    /// TERM was sent; KILL follows at `until`. What this end will mean is `outcome`.
+    /// TERM was sent, and KILL follows at `until`. The exit will be reported as `outcome`.
     Terminated { until: Instant, outcome: Outcome },
-    /// KILL was sent; given up at `until`.
+    /// KILL was sent. The queue stops waiting for the process at `until`.
     Killed { until: Instant, outcome: Outcome },
 }
 
-/// The queue of one resource.
+/// The hook queue of one resource.
 #[derive(Debug, Default)]
 pub struct HookQueue {
     limits: Limits,
     next_id: u64,
     running: Option<Running>,
     waiting: VecDeque<Call>,
-    /// Hooks that only tell the script of something wait for all others.
+    /// Notifications are held back in the queue, so that all other hooks pass them.
     holds_notices: bool,
     left_over: Vec<u64>,
 }
@@ -321,45 +329,45 @@ impl HookQueue {
         Self { limits, next_id: 1, ..Self::default() }
     }
 
-    /// New limits, for calls that start from now on.
+    /// Sets the timeouts for hooks that start from now on.
     pub const fn set_limits(&mut self, limits: Limits) {
         self.limits = limits;
     }
 
-    /// The limits of the calls that begin now.
+    /// The timeouts for hooks that start now.
     pub(crate) const fn limits(&self) -> Limits {
         self.limits
     }
 
-    /// Nothing runs and nothing waits.
+    /// Whether no hook is running or queued.
     pub fn is_idle(&self) -> bool {
         self.running.is_none() && self.waiting.is_empty()
     }
 
-    /// The hook that runs, then those that wait.
+    /// The running hook, followed by the queued ones.
     pub fn calls(&self) -> impl Iterator<Item = Hook> {
         self.running.iter().map(|running| &running.call).chain(&self.waiting).map(|call| call.hook)
     }
 
-    /// The call that runs.
+    /// The id of the running hook.
     pub fn running(&self) -> Option<u64> {
         self.running.as_ref().map(|running| running.call.id)
     }
 
-    /// Calls that were killed have not ended yet.
+    /// Whether some killed hook processes have not exited yet.
     pub const fn has_left_over(&self) -> bool {
         !self.left_over.is_empty()
     }
 
-    /// Whether a call of this kind runs or waits. A `kill` is a `stop`, too.
+    /// Whether a hook of this kind is running or queued. A `kill` also counts as a `stop`.
     pub fn has(&self, hook: Hook) -> bool {
         self.calls().any(|call| call.is(hook))
     }
 
-    /// Asks for a call. It runs after those before it; a `stop` runs before all that wait, and instead of waiting `status`
-    /// and `start` calls; it ends a running `status` at once.
+    /// Queues a hook behind the others. A `stop` or `kill` instead goes to the front, removes any queued `status`,
+    /// `start`, `stop` and `kill`, and kills a running `status` at once.
     pub fn push(&mut self, now: Instant, hook: Hook, reason: impl Into<Reason>, out: &mut Vec<HookAction>) {
-        // One more complaint tells the script nothing that those which wait do not.
+        // One more complaint would add nothing to those already queued.
         let complaints = self.waiting.iter().filter(|call| call.hook == Hook::Complain).count();
         if hook == Hook::Complain && complaints >= MAX_WAITING_COMPLAINTS {
             return;
@@ -382,7 +390,8 @@ impl HookQueue {
         self.run_next(now, out);
     }
 
-    /// Asks for a `stop` or `kill` that must not wait: whatever else runs is ended first. Does not ask twice. A `kill` takes the place of a `stop`.
+    /// Queues a `stop` or `kill` that must not wait, and terminates any other running hook. The hook is not queued
+    /// twice. A `kill` replaces a `stop`, even a running one.
     pub fn push_urgent_stop(&mut self, now: Instant, hook: Hook, reason: impl Into<Reason>, out: &mut Vec<HookAction>) {
         if hook == Hook::Kill && self.running.as_ref().is_some_and(|running| running.call.hook == Hook::Stop) {
             self.leave_running_behind(out);
@@ -395,15 +404,16 @@ impl HookQueue {
             running.stage = Stage::Terminated { until: now + TERM_GRACE, outcome: Outcome::CutShort };
             out.push(HookAction::Terminate(running.call.id));
         }
-        // Also behind a `stop` that is under way already.
+        // Remove a queued `start` even if a `stop` is already running.
         self.waiting.retain(|call| call.hook != Hook::Start);
         if !self.has(hook) {
             self.push(now, hook, reason, out);
         }
     }
 
-    /// A `stop` that waits can wait no longer: what runs before it gets KILL. Only a `start` is waited for even then, because it could
-    /// undo what `stop` does; it is gone within moments, unless it hangs in the kernel.
+    /// Sends KILL to the running hook because a queued `stop` can wait no longer. The queue then waits only for a
+    /// killed `start`, which could undo the work of `stop`. That process exits within moments, unless it hangs in the
+    /// kernel.
     pub fn make_way_for_stop(&mut self, now: Instant, out: &mut Vec<HookAction>) {
         if self.has_made_way() || is_off(Rule::MakeWay) {
             return;
@@ -426,18 +436,19 @@ impl HookQueue {
             || !self.running.as_ref().is_some_and(|running| !matches!(running.stage, Stage::Killed { .. }))
     }
 
-    /// From now on what only tells the script of something waits: a `stop` and the check of its work must not stand behind it.
+    /// Holds back notifications from now on, so that a `stop` and the `status` that verifies it do not wait behind
+    /// them.
     pub const fn hold_notices(&mut self) {
         self.holds_notices = true;
     }
 
-    /// The end of [`hold_notices`](Self::hold_notices).
+    /// Ends [`hold_notices`](Self::hold_notices).
     pub fn release_notices(&mut self, now: Instant, out: &mut Vec<HookAction>) {
         self.holds_notices = false;
         self.run_next(now, out);
     }
 
-    /// The process of a call has ended.
+    /// Handles the exit of a hook's process.
     pub fn on_exit(&mut self, now: Instant, id: u64, exit: Exit, out: &mut Vec<HookAction>) {
         self.left_over.retain(|left| *left != id);
         if let Some(running) = self.running.take_if(|running| running.call.id == id) {
@@ -450,7 +461,7 @@ impl HookQueue {
         self.run_next(now, out);
     }
 
-    /// When [`on_timer`](Self::on_timer) wants to be called next.
+    /// When [`on_timer`](Self::on_timer) must be called next.
     pub fn next_deadline(&self) -> Option<Instant> {
         let running = self.running.as_ref()?;
         Some(match &running.stage {
@@ -463,7 +474,7 @@ impl HookQueue {
         })
     }
 
-    /// Acts on limits that have passed.
+    /// Acts on timeouts that have passed.
     pub fn on_timer(&mut self, now: Instant, out: &mut Vec<HookAction>) {
         let Some(running) = &mut self.running else { return };
         match &running.stage {
@@ -490,7 +501,7 @@ impl HookQueue {
         }
     }
 
-    /// A `stop` need not wait for a `status`: nothing depends on its answer any more.
+    /// Kills the running hook without waiting for its exit. Used when a `stop` makes its result irrelevant.
     fn leave_running_behind(&mut self, out: &mut Vec<HookAction>) {
         if let Some(running) = self.running.take() {
             out.push(HookAction::Kill(running.call.id));

@@ -1,30 +1,31 @@
-//! How late this process wakes up: a busy or frozen machine looks like a dead one to the others, and an administrator should know of it first.
-//! Measures; what follows from it is decided elsewhere.
+//! Measures how late this process wakes up. To its peers, an overloaded or frozen host looks dead, so the administrator
+//! should learn of delays early. This module only measures; other modules decide what to do.
 
 use crate::time::{Duration, Instant};
 
-/// The worst of so many spans is kept, so that the last minute is known to within one of them.
+/// Number of time buckets. Each bucket stores its worst delay, so the last minute is covered with an accuracy of one
+/// bucket.
 const SPANS: usize = 6;
-/// The length of one.
+/// The length of one bucket.
 const SPAN: Duration = Duration::from_secs(10);
-/// What is less than this part of a heartbeat is no news.
+/// A delay is reported only if it exceeds the heartbeat interval divided by this number.
 const NOTABLE_PARTS: u32 = 10;
 
-/// Whether that is worth a word.
+/// Whether the delay is long enough to report.
 pub(crate) fn is_notable(late: Duration, heartbeat: Duration) -> bool {
     late > heartbeat / NOTABLE_PARTS
 }
 
-/// The lateness of the last minute.
+/// The wake-up delays of the last minute.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Lateness {
-    /// When a span began, and the worst of it.
+    /// The start time and the worst delay of each bucket.
     spans: [Option<(Instant, Duration)>; SPANS],
     next: usize,
 }
 
 impl Lateness {
-    /// Something happens that was due at `deadline`, if anything was; how late it is.
+    /// Records a wake-up that was due at `deadline`, if any, and returns the delay.
     pub(crate) fn note(&mut self, now: Instant, deadline: Option<Instant>) -> Duration {
         let late = deadline.map_or(Duration::ZERO, |deadline| now.since(deadline));
         if late.is_zero() {
@@ -41,7 +42,7 @@ impl Lateness {
         late
     }
 
-    /// The worst of the last minute, when it is more than a tenth of a heartbeat.
+    /// Returns the worst delay of the last minute if it exceeds a tenth of a heartbeat.
     pub(crate) fn worst(&self, now: Instant, heartbeat: Duration) -> Option<Duration> {
         let limit = SPAN * u32::try_from(SPANS).unwrap_or(u32::MAX);
         let recent = self.spans.iter().flatten().filter(|(began, _)| now.since(*began) < limit);
@@ -89,7 +90,7 @@ mod tests {
             let now = START + s(10) * span;
             lateness.note(now, Some(now - ms(500) - ms(10) * (8 - span)));
         }
-        // The first two are more than a minute old.
+        // The first two buckets are more than a minute old.
         assert_eq!(lateness.worst(START + s(70), s(1)), Some(ms(560)));
     }
 }

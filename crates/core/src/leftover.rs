@@ -1,5 +1,6 @@
-//! What a guardian notes of what may run on its node, for the case that it is killed together with its daemon, or cannot stop it. The next daemon may
-//! find another script or other parts in its file, no such resource, or the role init: nobody would know of it then.
+//! The state file in which a worker records what may be running on its node, in case it is killed together with its
+//! daemon or cannot stop the resource. Without it, the next daemon would miss the resource if its configuration has a
+//! different script or other parts, no such resource, or the role `init`.
 
 use alloc::format;
 use alloc::string::{String, ToString as _};
@@ -10,30 +11,32 @@ use crate::started::Started;
 
 const TITLE: &str = "hastmon runs 1\nresource ";
 
-/// What may run.
+/// A resource that may still be running on this node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Leftover {
-    /// The resource.
+    /// The name of the resource.
     pub resource: String,
-    /// What has started it, and can stop it.
+    /// The script or parts that started the resource and can stop it.
     pub runs: Started,
 }
 
 impl Leftover {
-    /// The note. Later versions read it, so its form stays. `None`: a word of it has a line end.
+    /// The content of the state file. Later versions read it, so the format must not change. `None` if a value contains
+    /// a line break.
     pub fn text(resource: &str, runs: &Started) -> Option<String> {
         let text = format!("{TITLE}{resource}\n{}\n", runs.lines()?);
         let checksum = checksum(&text);
         Some(text + &checksum)
     }
 
-    /// Reads [`text`](Self::text), to the last byte; `None`: it is damaged.
+    /// Parses exactly what [`text`](Self::text) writes. `None` if the text is damaged.
     pub fn from_text(text: &str) -> Option<Self> {
         let (resource, lines) = content(text)?.strip_prefix(TITLE)?.split_once('\n')?;
         Some(Self { resource: resource.to_string(), runs: Started::from_lines(lines)? })
     }
 
-    /// Without the scripts that are gone: they stop nothing, and the node would wait for them for ever. `None`: nothing is left.
+    /// Removes the scripts in `gone`, which no longer exist: they cannot stop anything, and the node would wait for
+    /// them forever. `None` if nothing remains.
     pub fn without(self, gone: &[String]) -> Option<Self> {
         let exec = match self.runs.exec {
             Program::Script(path) if gone.contains(&path) => return None,

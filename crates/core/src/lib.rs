@@ -1,5 +1,7 @@
-//! What hastmon decides. Nothing here opens a socket, reads a clock, starts a process or a thread: `no_std` keeps it so.
-//! The daemon, the simulator and the tests drive the same state machines: an input with the time goes in, actions come out.
+//! The decision logic of hastmon. This crate opens no sockets, reads no clock and starts no processes or threads;
+//! `no_std` enforces that.
+//! The daemon, the simulator and the tests drive the same state machines: each takes an input and the current time, and
+//! returns actions.
 #![no_std]
 
 extern crate alloc;

@@ -1,10 +1,12 @@
-//! One link between two nodes over several connections, its ways: one to each address of a node, in networks that fail one by one.
+//! A link between two nodes that uses several connections, called paths. There is one path to each address of the peer,
+//! in networks that can fail independently.
 //!
-//! Each message has a number and goes over every way that is up. The first copy counts. A way that comes up later begins with the oldest message
-//! that the other side may lack, so that over each of them the numbers follow one another: what comes is always the next one, or known.
-//! So nothing is lost, doubled or out of order as long as one way works.
+//! Each message has a sequence number and is sent over every path that is up. The receiver uses the first copy. A path
+//! that comes up later starts with the oldest unacknowledged message, so the numbers on each path are consecutive: a
+//! received message is either the next one or a duplicate. No message is therefore lost, duplicated or reordered as
+//! long as one path works.
 //!
-//! Decides that, and which way is given up. Never opens or reads one.
+//! This module implements the sequencing and decides when to drop a path. It does no I/O.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -14,39 +16,42 @@ use crate::wire::nv::List;
 use crate::wire::way::Place;
 use crate::wire::{Lacks, way};
 
-/// Messages that the other side may lack: more than may wait for any node to read them. One that is so far behind is lost.
+/// Maximum number of unacknowledged messages. This is more than may be queued for any node; a peer that is this far
+/// behind counts as lost.
 pub const MAX_UNHEARD: usize = 2048;
-/// After so many messages without an answer it is said that they have come, so that the other side need not keep them.
+/// Send an explicit acknowledgement after this many messages were received without a reply, so that the peer can
+/// discard them.
 const TELL_AFTER: u32 = 16;
-/// A way that has not brought for so long what another has is given up, and called again. The kernel repeats what was lost after 0.2, 0.6 and 1.4 seconds.
+/// A path that lags behind another path for this long is dropped and reconnected. The kernel retransmits lost packets
+/// after 0.2, 0.6 and 1.4 seconds.
 pub const LATE: Duration = Duration::from_secs(2);
 
-/// Why a way is given up: the other side does not go by what was agreed.
+/// A protocol violation by the peer, after which the path is dropped.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Fault {
-    /// The message has no place.
+    /// The message has no valid sequence header.
     #[error(transparent)]
     Lacks(#[from] Lacks),
-    /// One before it is missing.
+    /// An earlier message is missing.
     #[error("a message is missing before number {0}")]
     Gap(u64),
-    /// It has heard what was not said.
+    /// The peer acknowledged a message that was never sent.
     #[error("it has heard message {0}, which was not said")]
     Unsaid(u64),
 }
 
-/// The other side has not heard what was said for long.
+/// Error: the peer has left too many messages unacknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FarBehind;
 
-/// This side of a link.
+/// The local end of a multipath link.
 #[derive(Debug, Default)]
 pub struct Link {
-    /// What the other side may lack, the oldest first, with its number.
+    /// Unacknowledged messages with their sequence numbers, oldest first.
     unheard: VecDeque<(u64, List)>,
     said: u64,
     taken: u64,
-    /// How many were taken since the other side was told.
+    /// The number of messages received since the last acknowledgement was sent.
     untold: u32,
     ways: Vec<Way>,
 }
@@ -54,44 +59,45 @@ pub struct Link {
 #[derive(Clone, Copy, Debug, Default)]
 struct Way {
     is_up: bool,
-    /// The highest number that has come over it.
+    /// The highest sequence number received over this path.
     brought: u64,
-    /// One that has come over another way and not over this one, and when.
+    /// A sequence number that has arrived over another path but not over this one, and the time at which the lag was
+    /// noticed.
     owes: Option<(u64, Instant)>,
 }
 
 impl Link {
-    /// A link that may have so many ways, and has none yet.
+    /// Creates a link with the given number of paths, all of them down.
     pub fn new(ways: usize) -> Self {
         Self { ways: alloc::vec![Way::default(); ways], ..Self::default() }
     }
 
-    /// Whether a way is up.
+    /// Whether the given path is up.
     pub fn has(&self, way: usize) -> bool {
         self.ways.get(way).is_some_and(|way| way.is_up)
     }
 
-    /// Whether any is.
+    /// Whether any path is up.
     pub fn is_up(&self) -> bool {
         self.ways.iter().any(|way| way.is_up)
     }
 
-    /// A way is up; what is to be said over it first.
+    /// Marks a path as up, and returns the messages that must be sent over it first.
     pub fn join(&mut self, way: usize) -> Vec<List> {
         let Some(way) = self.ways.get_mut(way) else { return Vec::new() };
         *way = Way { is_up: true, brought: self.taken, owes: None };
         self.unheard.iter().map(|(number, message)| placed(message, Some(*number), self.taken)).collect()
     }
 
-    /// A way is gone.
+    /// Marks a path as down.
     pub fn lose(&mut self, way: usize) {
         self.ways.get_mut(way).into_iter().for_each(|way| *way = Way::default());
     }
 
-    /// What to say over every way that is up.
+    /// Numbers a message and returns it for sending over every path that is up.
     ///
     /// # Errors
-    /// The other side does not hear: the link is lost.
+    /// Fails if too many messages are unacknowledged. The link is then lost.
     pub fn say(&mut self, message: List) -> Result<List, FarBehind> {
         if self.unheard.len() == MAX_UNHEARD {
             return Err(FarBehind);
@@ -103,10 +109,10 @@ impl Link {
         Ok(placed)
     }
 
-    /// Something has come over a way; the message, if it is the first copy.
+    /// Handles a message received over a path. Returns the message if it is the first copy.
     ///
     /// # Errors
-    /// The way is to be given up.
+    /// Fails if the peer violates the protocol. The path must then be dropped.
     pub fn hear(&mut self, now: Instant, at: usize, message: List) -> Result<Option<List>, Fault> {
         let Place { number, heard } = way::Place::of(&message)?;
         if heard > self.said {
@@ -134,7 +140,7 @@ impl Link {
         Ok(is_new.then_some(message))
     }
 
-    /// That much has come, when it is time to say so without anything else.
+    /// Returns a standalone acknowledgement if one is due.
     pub fn receipt(&mut self) -> Option<List> {
         let is_due = self.untold >= TELL_AFTER;
         is_due.then(|| {
@@ -143,12 +149,12 @@ impl Link {
         })
     }
 
-    /// A way that is up and brings nothing, while another does.
+    /// Returns a path that is up but has lagged behind another path for too long.
     pub fn late(&self, now: Instant) -> Option<usize> {
         self.ways.iter().position(|way| way.owes.is_some_and(|(_, since)| now.since(since) >= LATE))
     }
 
-    /// When to look for one.
+    /// Returns the time of the next check for a lagging path.
     pub fn next_deadline(&self) -> Option<Instant> {
         self.ways.iter().filter_map(|way| way.owes.map(|(_, since)| since + LATE)).min()
     }

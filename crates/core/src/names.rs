@@ -1,5 +1,5 @@
-//! What the names of the configuration stand for, as found last: it counts while the name service does not answer. Decides how much of it is handed on
-//! and recorded, and what a whole record is; never looks anything up.
+//! Caches the last resolved addresses of the host names in the configuration, for use while the name service does not
+//! answer. This module defines the size limits and the file format. It performs no lookups.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
@@ -11,33 +11,34 @@ use serde::{Deserialize, Serialize};
 
 use crate::lease::record::{checksum, content};
 
-/// Addresses of one name that are handed on and recorded: those of a node in a few networks. Whoever has more is no node.
+/// Maximum number of addresses passed on and stored per host name. This is enough for a node in several networks; a
+/// name with more addresses is not a node.
 const MAX_ADDRESSES: usize = 16;
-/// Bytes in the text of a record, at most: some hundred nodes with the longest names, a thousand with usual ones. What does not fit is looked up at the next
-/// start.
+/// Maximum size of the cache file in bytes: a few hundred nodes with the longest names, or a thousand with typical
+/// ones. Names that do not fit are looked up at the next start.
 pub const MAX_TEXT_LEN: usize = 64 << 10;
 
-/// The first line.
+/// The first line of the cache file.
 const TITLE: &str = "hastmon names 1\n";
-/// Room for the checksum.
+/// Space reserved for the checksum line.
 const LAST_LINE_LEN: usize = 64;
 
-/// Names and their addresses.
+/// Host names and their last resolved addresses.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Names(BTreeMap<String, Vec<IpAddr>>);
 
 impl Names {
-    /// The addresses of a name, in the order in which they were found; `None`: none was ever found.
+    /// Returns the addresses of a host name in the order of the lookup result, or `None` if it was never resolved.
     pub fn get(&self, name: &str) -> Option<&[IpAddr]> {
         self.0.get(name).map(Vec::as_slice)
     }
 
-    /// A name stands for these addresses from now on, and no others.
+    /// Replaces the addresses of a host name.
     pub fn insert(&mut self, name: String, addresses: Vec<IpAddr>) {
         self.0.insert(name, addresses);
     }
 
-    /// All of them.
+    /// Iterates over all host names and their addresses.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &[IpAddr])> {
         self.0.iter().map(|(name, addresses)| (name.as_str(), addresses.as_slice()))
     }
@@ -46,7 +47,8 @@ impl Names {
         self.0.retain(|name, _| needed.contains(name));
     }
 
-    /// The record. It does not depend on the order of the addresses, which a name service likes to change with every answer.
+    /// Serializes the cache. The result does not depend on the order of the addresses, which name services often change
+    /// with every answer.
     pub fn to_text(&self) -> String {
         let mut text = TITLE.to_string();
         for (name, addresses) in self.iter() {
@@ -60,7 +62,8 @@ impl Names {
         text + &checksum
     }
 
-    /// Reads what [`to_text`](Self::to_text) has written, to the last byte; `None`: it is something else, or damaged.
+    /// Parses the output of [`to_text`](Self::to_text). Returns `None` if the text has another format, or is truncated
+    /// or damaged.
     pub fn from_text(text: &str) -> Option<Self> {
         let lines = content(text)?.strip_prefix(TITLE)?.lines();
         let names = lines.map(|line| {
@@ -73,7 +76,7 @@ impl Names {
     }
 }
 
-/// No name has a space in it.
+/// Formats one entry. Spaces can separate the fields because host names contain none.
 fn line<'a>(name: &str, addresses: impl Iterator<Item = &'a IpAddr>) -> String {
     let addresses: Vec<String> = addresses.map(ToString::to_string).collect();
     format!("{name} {}\n", addresses.join(" "))

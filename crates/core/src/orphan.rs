@@ -1,36 +1,36 @@
-//! What becomes of a call of the script that a guardian which was killed has left running.
+//! Decides what to do with an orphaned hook: a script process that a killed worker has left running.
 
 use core::time::Duration;
 
 use crate::config::Resource;
 use crate::hooks::{Hook, KILL_GRACE, TERM_GRACE};
 
-/// What to do with it at the moment.
+/// What to do with an orphaned hook now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Treatment {
-    /// Wait for its end.
+    /// Wait for the process to exit.
     LetEnd,
-    /// Ask it to end, and wait.
+    /// Send TERM, and wait.
     Terminate,
-    /// KILL it, and wait until it is gone.
+    /// Send KILL, and wait until the process is gone.
     Kill,
-    /// KILL it, and wait no longer.
+    /// Send KILL, and do not wait.
     KillAndGoOn,
 }
 
-/// What to do with an orphan, `found_for` after it was found; `hook` is the event it was called for, by name.
+/// What to do with an orphaned hook that was found `found_for` ago. `hook` is the name of its event.
 pub fn treatment(hook: &str, in_haste: bool, resource: &Resource, found_for: Duration) -> Treatment {
     let is_stop = hook == Hook::Stop.name() || hook == Hook::Kill.name();
     let patience = match hook {
-        // A `kill` follows, which is quicker.
+        // Do not wait for `stop`: a `kill` follows, which is quicker.
         _ if hook == Hook::Stop.name() && resource.kill_limit().is_some() => Duration::ZERO,
-        // Cut short, it would have to begin again, and twice its time may be more than is left of the lease.
+        // An interrupted stop would have to start over, and twice its time may be more than the lease has left.
         _ if is_stop => resource.last_budget(),
-        // What runs must be stopped before the lease is over: there is no time to be gentle.
+        // The resource must be stopped before the lease expires, so there is no time for a grace period.
         _ if in_haste => Duration::ZERO,
         _ => TERM_GRACE,
     };
-    // The others do no harm beside a `stop`, for which there is no time to lose with the lease.
+    // Other hooks do no harm next to a `stop`, and with a lease there is no time to wait for them.
     let is_in_the_way = is_stop || hook == Hook::Start.name() || !in_haste;
     match found_for {
         _ if found_for < patience && is_stop => Treatment::LetEnd,
@@ -40,7 +40,7 @@ pub fn treatment(hook: &str, in_haste: bool, resource: &Resource, found_for: Dur
     }
 }
 
-/// The longest that a guardian waits for orphans before it begins.
+/// The longest time that a worker waits for orphaned hooks before it starts.
 pub fn longest_wait(resource: &Resource) -> Duration {
     resource.last_budget().max(TERM_GRACE) + KILL_GRACE
 }

@@ -1,10 +1,12 @@
-//! Whether a resource is paused, for the whole cluster: a value with a version. The highest version wins, wherever it comes from.
+//! The cluster-wide pause flag of a resource: a versioned value. The highest version wins, whichever node it comes
+//! from.
 //!
-//! What lets a worker end without `stop` are those votes: `Members::mind_pause` asks for them, `Tenure::leave_running` looks whether a majority has them, and
-//! `Supervisor::record_pause` writes that down for the next daemon, whose primary's worker begins with a `keep_until` without end.
+//! This module decides which of two values wins, and how a value is stored and displayed. It does not decide what a
+//! pause means. Safety does not depend on the nodes agreeing about the flag, only on pinned votes ([`crate::lease`]).
 //!
-//! Decides which of two values holds and how it stands on disk and in words; never what a pause means. That nothing runs twice while nodes
-//! disagree about it does not rest on this, but on kept votes ([`crate::lease`]).
+//! Pinned votes are what allows a worker to exit without `stop`. `Members::mind_pause` requests them,
+//! `Tenure::leave_running` checks that a quorum has granted them, and `Supervisor::record_pause` records that for the
+//! next daemon, whose primary then starts with an unlimited `keep_until`.
 
 use alloc::format;
 use alloc::string::{String, ToString};
@@ -19,61 +21,68 @@ use crate::started::Started;
 use crate::time::{Duration, Instant};
 use crate::types::Role;
 
-/// Nobody counts so far. A version beyond it is no message: nothing could be newer than the last one.
+/// The highest valid version, which normal use never reaches. A message with a higher one is invalid, because no
+/// version could follow the largest number.
 pub const MAX_VERSION: u64 = u64::MAX / 2;
-/// The longest name of an operator: what is longer is cut.
+/// The maximum length of an operator's name. Longer names are truncated.
 pub const MAX_OPERATOR_LEN: usize = 64;
-/// Bytes of what runs the resource, at most: more than its parts take, if none has a thousand arguments.
+/// The maximum size in bytes of the description of the script or parts. This is enough unless a part has about a
+/// thousand arguments.
 const MAX_PROGRAM_LEN: usize = 64 * 1024;
-/// Bytes in the text of a record, at most: three names, what runs, and about 250 of what does not change.
+/// The maximum size of a pause record in bytes: three names, the script or parts, and about 250 bytes for the fixed
+/// part.
 pub const MAX_TEXT_LEN: usize = 2 * MAX_NAME_LEN + MAX_OPERATOR_LEN + MAX_PROGRAM_LEN + 400;
-/// A pause that has lasted for so long was perhaps forgotten, and is told of again and again: nothing fails over meanwhile.
+/// A pause that has lasted this long may have been forgotten. It is logged repeatedly, because nothing fails over
+/// during a pause.
 pub const TOO_LONG: Duration = Duration::from_secs(24 * 3600);
 
 /// Whether a resource is paused.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Pause {
-    /// Grows with every change.
+    /// Increases with every change.
     pub version: u64,
-    /// Where it was changed. Of two changes with one version that of the higher name holds.
+    /// The node on which the change was made. Of two changes with the same version, the one with the higher node name
+    /// wins.
     pub node: String,
-    /// It is paused.
+    /// The details of the pause. `None` if the resource is not paused.
     pub paused: Option<Paused>,
 }
 
-/// By whom, and until when.
+/// Who paused a resource, when, and for how long.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Paused {
     /// The operator.
     pub by: String,
-    /// When it was paused, in seconds since 1970, by the clock of the node where that was done. To be shown, and for nothing else.
+    /// When the resource was paused, in seconds since 1970, by the clock of the node where that was done. For display
+    /// only.
     pub since_unix_s: u64,
-    /// How long it still lasts; `None`: until it is resumed.
+    /// The remaining time. `None` if the pause lasts until it is resumed.
     #[serde(rename = "left_ms", with = "crate::time::as_ms_or_none")]
     pub left: Option<Duration>,
 }
 
 impl Pause {
-    /// Whether this one holds and not the other.
+    /// Whether this value wins over `other`.
     pub fn is_newer_than(&self, other: &Self) -> bool {
         (self.version, &self.node) > (other.version, &other.node)
     }
 
-    /// Whether they are the same, whatever the time that is left.
+    /// Whether both values come from the same change, ignoring the remaining time.
     pub fn is(&self, other: &Self) -> bool {
         (self.version, &self.node) == (other.version, &other.node)
     }
 
-    /// What an operator is told who wants something of this resource that a pause forbids.
+    /// The error message for an operator whose command is not allowed during a pause.
     pub fn forbids(&self, resource: &str) -> String {
         format!("{resource} is {self}; hastmonctl resume {resource} first")
     }
 
-    /// What follows where this node, `me`, keeps its vote for a `holder` that is not heard, and what to do. `left`: it does not without end.
+    /// Explains the consequences, and what to do, when this node (`me`) has its vote pinned to an unreachable `holder`.
+    /// `left` is the remaining time of a timed pin.
     pub(crate) fn holds_back(&self, resource: &str, me: &str, holder: &str, left: Option<Duration>) -> String {
         let timed = |left: Duration| format!(" for another {} s, as long as the pause was to last, or", left.as_secs());
         let span = left.map_or(",".to_string(), timed);
-        // A role is refused while it is paused.
+        // A role change is refused during a pause, so the operator must resume first.
         let first = if self.paused.is_some() { format!("hastmonctl resume {resource}, then ") } else { String::new() };
         format!(
             "{me} keeps its vote for {holder}{span} until {holder} is back, gives it back or is fenced. While a majority does, no other node starts \
@@ -82,14 +91,14 @@ impl Pause {
         )
     }
 
-    /// The next one, made on this node.
+    /// The next version of the value, for a change made on `node`.
     #[must_use]
     pub fn next(&self, node: &str, paused: Option<Paused>) -> Self {
         Self { version: (self.version + 1).min(MAX_VERSION), node: node.to_string(), paused }
     }
 }
 
-/// In words, as after "web is".
+/// Formats the value as a phrase that can follow "web is".
 impl fmt::Display for Pause {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Some(paused) = &self.paused else { return f.write_str("not paused") };
@@ -105,7 +114,8 @@ impl Paused {
     }
 }
 
-/// Why a file that has `new` in the place of `old`, made of the same, is not put into force here while votes for `old` are kept for another node.
+/// The reason to refuse a reload that appears to rename the resource `old` to `new` (same script or parts) while votes
+/// for `old` are pinned to another node.
 pub fn renamed_too_early(old: &str, new: &str, holder: &str) -> String {
     format!(
         "{old} looks renamed to {new}, and may still run on {holder}, for which votes are kept: as {new} it would be started beside that. Next: put this file \
@@ -115,19 +125,19 @@ pub fn renamed_too_early(old: &str, new: &str, holder: &str) -> String {
     )
 }
 
-/// Letters, digits and the like of what an operator is called: it goes into logs and files.
+/// Removes control characters from an operator's name and truncates it, because it is written to logs and files.
 pub fn operator(name: &str) -> String {
     let name: String = name.chars().filter(|c| !c.is_control()).take(MAX_OPERATOR_LEN / 4).collect();
     if name.is_empty() { "somebody".to_string() } else { name }
 }
 
-/// Seconds since 1970, as people write them.
+/// Displays seconds since 1970 as a date and time in UTC.
 pub(crate) struct TimeOfDay(pub(crate) u64);
 
 impl fmt::Display for TimeOfDay {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (days, second) = (self.0 / 86_400, self.0 % 86_400);
-        // Years that begin in March have their odd day at their end. An era is 400 of them.
+        // Count years from March, so that the leap day comes last. An era is 400 years.
         let days = days.saturating_add(719_468);
         let (era, day) = (days / 146_097, days % 146_097);
         let year = (day - day / 1460 + day / 36_524 - day / 146_096) / 365;
@@ -140,7 +150,7 @@ impl fmt::Display for TimeOfDay {
     }
 }
 
-/// A [`Pause`] as a process keeps it, with its end on the clock of this host.
+/// A [`Pause`] as held in memory, with its end converted to this host's clock.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Flag {
     pause: Pause,
@@ -157,23 +167,23 @@ impl Flag {
         self.pause.paused.is_some()
     }
 
-    /// When it ends by itself.
+    /// When a timed pause ends.
     pub(crate) const fn ends(&self) -> Option<Instant> {
         self.ends
     }
 
-    /// The value, whatever the time that is left.
+    /// The value as it was stored. Its remaining time is not kept up to date.
     pub(crate) const fn pause(&self) -> &Pause {
         &self.pause
     }
 
-    /// The value in words that stay true for as long as it lasts.
+    /// The value without its remaining time, so that its description stays true for the whole pause.
     pub(crate) fn without_end(&self) -> Pause {
         let paused = self.pause.paused.clone().map(|paused| Paused { left: None, ..paused });
         Pause { paused, ..self.pause.clone() }
     }
 
-    /// The value as of now, for others.
+    /// The value with its remaining time as of `now`, for reporting to others.
     pub(crate) fn told(&self, now: Instant) -> Pause {
         let mut told = self.pause.clone();
         if let (Some(paused), Some(ends)) = (&mut told.paused, self.ends) {
@@ -182,45 +192,46 @@ impl Flag {
         told
     }
 
-    /// The same, for a message; `None`: there is nothing to tell.
+    /// The current value for a peer message. `None` if the resource was never paused.
     pub(crate) fn message(&self, now: Instant) -> Option<Pause> {
         (self.pause.version > 0).then(|| self.told(now))
     }
 }
 
-/// What is on disk of a pause, and of what the node did meanwhile.
+/// The state file of a pause: the value, and this node's state during the pause.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PauseRecord {
-    /// The resource.
+    /// The name of the resource.
     pub resource: String,
-    /// The value.
+    /// The pause flag.
     pub pause: Pause,
     /// The role of this node.
     pub role: Role,
-    /// A majority kept its votes for this node: what runs here may go on.
+    /// A quorum had pinned its votes to this node, so the resource may keep running here.
     pub kept: bool,
-    /// What that is. The configuration may have something else at the next start, which would not find it.
+    /// The script or parts that run the resource. At the next start the configuration may name different ones, which
+    /// would not find the running resource.
     pub runs: Option<Started>,
 }
 
-/// In front of each line of what runs.
+/// Prefix of each line that describes the script or parts.
 const RUNS: &str = "runs ";
 const TITLE: &str = "hastmon pause 1\n";
 
 impl PauseRecord {
-    /// Of a resource that was never paused.
+    /// The record of a resource that was never paused.
     pub(crate) fn none(resource: String) -> Self {
         Self { resource, pause: Pause::default(), role: Role::Init, kept: false, runs: None }
     }
 
-    /// The record as a text. `unix_now_s`: the time of day, in seconds since 1970.
+    /// Formats the record as text. `unix_now_s` is the current time in seconds since 1970.
     pub fn to_text(&self, unix_now_s: u64) -> String {
         let Pause { version, node, paused } = &self.pause;
         let mut text = format!("{TITLE}version {version}\nrole {}\nkept {}\n", self.role, u8::from(self.kept));
         if let Some(Paused { by, since_unix_s, left }) = paused {
             text += &format!("since {since_unix_s}\n");
             if let Some(left) = left {
-                // A part of a second counts as a whole one.
+                // Round up to whole seconds.
                 let left = left.as_secs() + u64::from(left.subsec_nanos() > 0);
                 text += &format!("until {}\n", unix_now_s.saturating_add(left));
             }
@@ -228,13 +239,13 @@ impl PauseRecord {
         }
         let runs = self.runs.as_ref().and_then(Started::lines).filter(|lines| lines.len() < MAX_PROGRAM_LEN / 2);
         runs.iter().flat_map(|lines| lines.lines()).for_each(|line| text += &format!("{RUNS}{line}\n"));
-        // No name has a line end in it.
+        // No name contains a line break.
         text += &format!("node {node}\nresource {}\n", self.resource);
         let checksum = checksum(&text);
         text + &checksum
     }
 
-    /// Reads what [`to_text`](Self::to_text) has written, to the last byte; `None`: it is damaged.
+    /// Parses exactly what [`to_text`](Self::to_text) writes. `None` if the text is damaged.
     pub fn from_text(text: &str, unix_now_s: u64) -> Option<Self> {
         let fields = content(text)?.strip_prefix(TITLE)?;
         let field = |name: &str| fields.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));

@@ -1,6 +1,7 @@
-//! Keeps peers from filling the log: of each kind of event that they can cause at will, a burst is told event by event, and a flood as
-//! one line for each second with a count. A refusal that repeats another one to the letter, as of a node with the wrong key that tries again
-//! and again, is told once a minute. Decides what is told and when; [`Event::flood`] says which events it is for.
+//! Prevents peers from flooding the log. For each category of event that peers can trigger at will, a short burst is
+//! logged event by event, and a flood is logged as one line per second with a count. An identical refusal, such as that
+//! of a node that keeps retrying with the wrong key, is logged once a minute. [`Event::flood`] determines which events
+//! are limited.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -10,30 +11,31 @@ use alloc::vec::Vec;
 use crate::event::{Event, Flood};
 use crate::time::{Duration, Instant};
 
-/// Events in a row that are told one by one: as many as an administrator reads.
+/// Number of consecutive events that are logged individually: about as many as an administrator will read.
 pub const BURST: u32 = 20;
-/// After a burst, one line for each such interval; in quiet times each one makes up for one event of a burst.
+/// After a burst, one line is logged per interval. Each quiet interval restores the allowance for one event.
 pub const INTERVAL: Duration = Duration::from_secs(1);
 
-/// The same refusal is told again after this time: often enough for whoever looks at the end of the log.
+/// An identical refusal is logged again after this time, often enough to be visible at the end of the log.
 pub const SAME_INTERVAL: Duration = Duration::from_secs(60);
-/// Refusals that are remembered for that: more than a cluster has nodes that are wrong at once. Strangers that come from more addresses are a
-/// flood.
+/// Maximum number of refusals tracked for duplicates. This is more than the number of misconfigured nodes a cluster has
+/// at once; unknown clients from more addresses count as a flood.
 const MAX_SAME: usize = 16;
 
-/// Of a resource, or of the daemon as a whole.
+/// The resource (`None` for the daemon as a whole) and the event category.
 type Key = (Option<String>, Flood);
 
-/// Decides which events are told at once, and holds the others back to be counted.
+/// Decides which events are logged at once. The others are held back and counted.
 #[derive(Debug, Default)]
 pub struct RateLimit {
     kinds: BTreeMap<Key, Bucket>,
-    /// When the first of what is held back is due: with a thousand resources nobody looks at all of them in every turn.
+    /// When the first held-back event is due. Cached so that each step need not scan the buckets of a thousand
+    /// resources.
     due: Option<Instant>,
     same: Vec<Same>,
 }
 
-/// A refusal that was told, and how often it has come again since.
+/// A logged refusal and the number of repeats since it was logged.
 #[derive(Debug)]
 struct Same {
     key: Key,
@@ -46,22 +48,24 @@ struct Same {
 struct Bucket {
     left: u32,
     refilled: Instant,
-    /// Boxed: a map sets room aside for eleven.
+    /// Boxed, because a map node reserves space for eleven values.
     held: Option<Box<Held>>,
 }
 
 #[derive(Debug)]
 struct Held {
     last: Event,
-    /// Those before it.
+    /// The number of held-back events before `last`.
     others: u64,
     due: Instant,
 }
 
 impl RateLimit {
-    /// What is to be done at the end of a turn, without the events that peers cause too often, and with what of them is due.
+    /// Filters the actions at the end of a step: removes events that exceed the rate limit, and adds the held-back
+    /// events that are due.
     ///
-    /// `split` takes the event of an action with its resource, or gives the action back; `join` makes an action of both.
+    /// `split` extracts the resource and the event from an action, or returns the action unchanged if it is not an
+    /// event. `join` builds an action from a resource and an event.
     pub fn hold_back<A>(
         &mut self,
         now: Instant,
@@ -77,7 +81,7 @@ impl RateLimit {
             }
             Err(other) => Some(other),
         });
-        // As a rule nothing is due, and the list is filtered in its place.
+        // Usually nothing is due, and the list is filtered in place.
         if due.is_empty() {
             return kept.collect();
         }
@@ -86,7 +90,7 @@ impl RateLimit {
         told
     }
 
-    /// Passes an event through, or holds it back when there have been too many like it.
+    /// Returns the event, or holds it back if there have been too many similar ones.
     pub fn admit(&mut self, now: Instant, resource: Option<&str>, event: Event) -> Option<Event> {
         let Some(flood) = event.flood() else { return Some(event) };
         let key = (resource.map(Into::into), flood);
@@ -100,7 +104,7 @@ impl RateLimit {
         admitted
     }
 
-    /// Whether it was told a short while ago; from now on it was.
+    /// Returns whether an identical event was logged recently. Otherwise records this event as logged.
     fn is_same(&mut self, now: Instant, key: &Key, event: &Event) -> bool {
         if let Some(same) = self.same.iter_mut().find(|same| same.key == *key && same.event == *event) {
             same.again += 1;
@@ -113,7 +117,7 @@ impl RateLimit {
         false
     }
 
-    /// Refusals that have come again within the last minute; those that have not are forgotten.
+    /// Returns summaries of the refusals that were repeated within the last minute, and forgets those that were not.
     fn take_same(&mut self, now: Instant) -> Vec<(Option<String>, Event)> {
         let mut told = Vec::new();
         self.same.retain_mut(|same| {
@@ -130,7 +134,7 @@ impl RateLimit {
         told
     }
 
-    /// What was held back and is to be told now, with its resource.
+    /// Returns the held-back events that are due, each with its resource.
     pub fn take_due(&mut self, now: Instant) -> Vec<(Option<String>, Event)> {
         let mut told = Vec::new();
         if self.due.is_some_and(|due| now >= due) {
@@ -148,7 +152,7 @@ impl RateLimit {
         told
     }
 
-    /// When [`take_due`](Self::take_due) will have something.
+    /// Returns the next time at which [`take_due`](Self::take_due) has events to return.
     pub fn next_deadline(&self) -> Option<Instant> {
         self.due
             .into_iter()
@@ -209,7 +213,7 @@ mod tests {
         assert_eq!(told(&mut limit, start), [""; 0]);
         let expected = "refused 192.0.2.999: it is in no friends and no remote (and 979 more like this)";
         assert_eq!(told(&mut limit, start + INTERVAL), [expected]);
-        // The flood goes on: the second that has passed was worth the line that told the count.
+        // The flood continues: the summary line has used up the allowance of the elapsed second.
         assert_eq!(limit.admit(start + INTERVAL, None, refused(1)), None);
         assert_eq!(
             told(&mut limit, start + INTERVAL * 2),

@@ -1,5 +1,6 @@
-//! The roles that a daemon leaves to the next one at a restart (`hastmonctl leave`), or when it dies. By `role_on_start` alone that one would start what an operator has
-//! switched off, or take back what runs well elsewhere.
+//! The roles that a daemon saves for the next daemon, in case of a restart (`hastmonctl leave`) or a crash. With
+//! `role_on_start` alone, the next daemon would start a resource that an operator has disabled, or take back one that
+//! is running well on another node.
 
 use alloc::collections::BTreeMap;
 use alloc::format;
@@ -11,11 +12,11 @@ use crate::types::Role;
 
 const TITLE: &str = "hastmon roles 1\n";
 
-/// By resource.
+/// The saved roles, by resource name.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Roles(pub(crate) BTreeMap<String, Kept>);
 
-/// A role that is not that of the file.
+/// A role that differs from the configured `role_on_start`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Kept {
     role: Role,
@@ -23,15 +24,16 @@ pub(crate) struct Kept {
 }
 
 impl Kept {
-    /// The role, unless the administrator has written another one into the file since.
+    /// Returns the saved role, unless the configured role has changed since it was saved.
     pub(crate) fn beside(self, in_file: Role) -> Option<Role> {
         (self.in_file == in_file).then_some(self.role)
     }
 }
 
 impl Roles {
-    /// Not those of primaries: one that runs something waits for the next daemon, and another node may have taken over from one that does not.
-    /// Where the file gives it no role it stands by then.
+    /// Collects the roles to save. The primary role is never saved: a primary with a running resource waits for the
+    /// next daemon, and any other primary may have been replaced by another node. If the configured role is `init`, a
+    /// primary is saved as secondary.
     pub fn of(resources: &[Supervisor]) -> Self {
         let kept = |of: &Supervisor| {
             let (role, in_file) = (of.role(), of.settings().role_on_start);
@@ -42,7 +44,8 @@ impl Roles {
         Self(resources.iter().filter_map(kept).collect())
     }
 
-    /// The note. Later versions read it, so its form stays. `None`: there is nothing to note.
+    /// Serializes the state file, or returns `None` if there is nothing to save. Later versions read this file, so its
+    /// format must not change.
     pub fn to_text(&self) -> Option<String> {
         let lines = self.0.iter().map(|(name, Kept { role, in_file })| format!("{role} {in_file} {name}\n"));
         let text = TITLE.to_string() + &lines.collect::<String>();
@@ -50,7 +53,7 @@ impl Roles {
         (!self.0.is_empty()).then(|| text + &checksum)
     }
 
-    /// Reads [`to_text`](Self::to_text), to the last byte; `None`: it is damaged.
+    /// Parses the output of [`to_text`](Self::to_text). Returns `None` if the text is truncated or damaged.
     pub fn from_text(text: &str) -> Option<Self> {
         let read = |line: &str| {
             let (role, rest) = line.split_once(' ')?;
@@ -69,7 +72,7 @@ mod tests {
     use crate::testing::DaemonBench;
     use crate::testing::lease::lease_config;
 
-    /// The role after a restart of a node that has `role`, with `role_on_start` before and after.
+    /// Returns the role after restarting a node that has `role`, given `role_on_start` before and after the restart.
     fn after_restart(role: Role, before: Role, after: Role) -> Role {
         let config = |role: Role| lease_config(&["b", "c"], "", &format!("role_on_start {role}"));
         let mut bench = DaemonBench::without_record(config(before));

@@ -1,5 +1,6 @@
-//! The heartbeat of a calm resource: one that runs, or stands by, as it should does the same as at the one before. Nothing is decided then; the daemon
-//! repeats it for all of them in one message to each node (`supervisor/calm.rs`).
+//! The plan for the heartbeats of a steady resource. A resource that runs or stands by normally does the same at every
+//! heartbeat, so nothing needs deciding. The daemon repeats the heartbeat for all such resources in one message per
+//! node (`resource/steady.rs`).
 
 use alloc::vec::Vec;
 
@@ -7,40 +8,42 @@ use crate::lease::Ask;
 use crate::tenure::session::SessionId;
 use crate::time::{Duration, Instant};
 
-/// A node that hears the primary has nothing to say but that it is still there: it beats once in this many heartbeats.
+/// An idle node that hears the primary only needs to show that it is alive. It sends one heartbeat in this many
+/// intervals.
 pub(crate) const REST_BEATS: u32 = 3;
 
-/// A node that is missed is called again after so many heartbeats at most, though it would call by itself.
+/// The maximum delay, in heartbeats, before reconnecting to a missing node, even though that node would connect by
+/// itself when it returns.
 pub(crate) const CALL_BEATS: u32 = 64;
 
-/// Sooner while that is new, so that the reason which is told is that of today: when half as much time has passed as since the node was lost, but not
-/// before so many heartbeats.
+/// The minimum delay, in heartbeats, before reconnecting to a missing node. Between the two limits, the delay is half
+/// the time since the node was lost, so that the reported reason stays current.
 pub(crate) const FIRST_CALL_BEATS: u32 = 8;
 
-/// What is done at each heartbeat.
+/// What to do at each heartbeat while a resource is steady.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Routine {
-    /// The last beat is said again over these,
+    /// The sessions on which the last heartbeat is repeated.
     pub(crate) sessions: Vec<SessionId>,
-    /// once in this many heartbeats.
+    /// Repeat the heartbeat once in this many intervals.
     pub(crate) beats: u32,
     pub(crate) lease: Option<Held>,
-    /// What `status` says as long as nothing changes; `None`: it is not called.
+    /// The exit code that `status` returns while nothing changes. `None` if `status` is not run.
     pub(crate) status: Option<i32>,
-    /// It is called once in this many heartbeats: at each, unless the guardian watches what it would look at.
+    /// Run `status` once in this many heartbeats. This is 1 unless the worker monitors what `status` would check.
     pub(crate) status_beats: u32,
-    /// The next heartbeat.
+    /// When the next heartbeat is due.
     pub(crate) due: Instant,
-    /// Something else is to be done then.
+    /// When the plan ends, because the role machine has other work to do.
     pub(crate) ends: Option<Instant>,
 }
 
-/// A lease that is renewed as a matter of course.
+/// A lease that the steady path renews.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Held {
-    /// What the voters are asked.
+    /// The renewal request for the voters.
     pub(crate) ask: Ask,
-    /// How long the lease runs from before that was asked, if a majority agrees.
+    /// The lease time, counted from before the request is sent, if a quorum grants it.
     pub(crate) lease: Duration,
     pub(crate) majority: usize,
 }

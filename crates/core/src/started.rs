@@ -1,5 +1,5 @@
-//! What has started a resource, and can stop it. It is remembered beside the configuration: another script would not find what this one has started, and
-//! the times of another file are not made for it.
+//! The script or parts that started a resource and can stop it. They are remembered separately from the configuration:
+//! a different script would not find what this one started, and the timeouts of a later configuration may not suit it.
 
 use alloc::borrow::Cow;
 use alloc::format;
@@ -12,26 +12,28 @@ use crate::config::{Program, Resource, StopDefaults};
 use crate::hooks::Limits;
 use crate::time::Duration;
 
-/// In front of the last line: the limits of `start`, `stop`, `status` and the other events, and of `kill` where that is known.
+/// Prefix of the last line, which lists the timeouts of `start`, `stop`, `status`, the other hooks and, if supported,
+/// `kill`.
 const LIMITS: &str = "\nlimits_ms";
 
-/// The script or the parts, with the time limits of their own file.
+/// The script or parts that started a resource, with the timeouts that were configured for them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Started {
-    /// What has run `start`.
+    /// The script or parts that ran `start`.
     pub exec: Program,
-    /// `None`: an earlier version has not written them down.
+    /// The hook timeouts. `None` if an earlier version of hastmon did not record them.
     pub limits: Option<Limits>,
 }
 
 impl Started {
-    /// What a guardian with these settings starts.
+    /// The program and timeouts with which a worker starts `resource`.
     pub fn by(resource: &Resource) -> Self {
         Self { exec: resource.exec.clone(), limits: Some(Limits::of(resource)) }
     }
 
-    /// The settings for this program: those of `today`, with its own limits unless `today` is about the same program. Its end has no less time than
-    /// `today` says: the timer of the hardware is set by that.
+    /// The configuration to use for this program: `today`, but with the recorded program and timeouts if `today` names
+    /// a different program. The stop budget is at least that of `today`, because the hardware watchdog's timeout is
+    /// based on it.
     pub(crate) fn settings<'a>(&self, today: &'a Resource) -> Cow<'a, Resource> {
         if self.exec == today.exec {
             return Cow::Borrowed(today);
@@ -42,8 +44,8 @@ impl Started {
         Cow::Owned(own)
     }
 
-    /// These settings, with this program and its limits. A script is called with `kill` only if its own file has said that it knows that: any other one
-    /// answers that all is well, and stops nothing.
+    /// A copy of `other` with this program and its timeouts. A script is called with `kill` only if its own
+    /// configuration declared support for it: any other script would report success and stop nothing.
     pub(crate) fn in_place_of(&self, other: &Resource) -> Resource {
         let other = other.without_stop_defaults();
         let kill = other.kill_timeout.filter(|_| self.exec.scripts().next().is_none());
@@ -60,7 +62,7 @@ impl Started {
         }
     }
 
-    /// The same, where there is time for a clean `stop` whatever happens.
+    /// Removes the `kill` timeout, for cases in which there is always time for a clean `stop`.
     #[must_use]
     pub(crate) fn without_kill(self) -> Self {
         let without =
@@ -68,7 +70,7 @@ impl Started {
         Self { limits: self.limits.map(without), ..self }
     }
 
-    /// For files of our own. `None`: a word of it has a line end.
+    /// Formats the value for hastmon's state files. `None` if an argument contains a line break.
     pub(crate) fn lines(&self) -> Option<String> {
         let exec = self.exec.lines()?;
         let Some(Limits { start, stop, kill, status, other, defaults }) = self.limits else { return Some(exec) };
@@ -78,7 +80,7 @@ impl Started {
         Some(all.fold(exec + LIMITS, |text, limit| format!("{text} {}", limit.as_nanos().div_ceil(1_000_000))))
     }
 
-    /// Reads [`lines`](Self::lines).
+    /// Parses the output of [`lines`](Self::lines).
     pub(crate) fn from_lines(lines: &str) -> Option<Self> {
         let Some((exec, limits)) = lines.rsplit_once(LIMITS) else {
             return Some(Self { exec: Program::from_lines(lines)?, limits: None });
@@ -91,7 +93,7 @@ impl Started {
     }
 }
 
-/// A script of whose limits nothing is known.
+/// A script whose timeouts are unknown.
 impl From<&str> for Started {
     fn from(path: &str) -> Self {
         Self { exec: path.into(), limits: None }

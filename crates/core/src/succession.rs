@@ -1,4 +1,4 @@
-//! From one daemon to the next: what the next one finds when it starts.
+//! The state that a starting daemon recovers from its predecessor.
 
 use alloc::collections::BTreeMap;
 use alloc::string::String;
@@ -10,31 +10,31 @@ use crate::pause::PauseRecord;
 use crate::roles::{Kept, Roles};
 use crate::started::Started;
 
-/// What a guardian has noted as running.
+/// A resource that a worker has recorded as running.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Left {
-    /// What has started it.
+    /// The script or parts that started the resource.
     pub runs: Started,
-    /// That guardian is still there, and stops it. If that works, nothing is left to do.
+    /// Whether that worker is still alive and stopping the resource. If it succeeds, nothing remains to be done.
     pub is_in_hand: bool,
 }
 
-/// What a daemon finds when it starts.
+/// Everything that a daemon recovers at startup.
 #[derive(Clone, Debug, Default)]
 pub struct Found {
-    /// What is on disk of pauses.
+    /// The pause records on disk.
     pub pauses: Vec<PauseRecord>,
-    /// The primaries that wait for it, by resource.
+    /// The primaries' workers that are waiting for adoption, by resource.
     pub waiting: BTreeMap<String, Waiting>,
-    /// What may run with no guardian that waits, by resource.
+    /// The resources that may be running without a waiting worker, by name.
     pub left: BTreeMap<String, Left>,
-    /// The roles that the daemon before had when it left.
+    /// The roles saved by the previous daemon.
     pub roles: Roles,
-    /// What names stood for, as the daemon before has found it.
+    /// The host name addresses cached by the previous daemon.
     pub names: Names,
 }
 
-/// The same of one resource.
+/// The recovered state of one resource.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Earlier {
     pub(crate) pause: Option<PauseRecord>,
@@ -44,7 +44,7 @@ pub(crate) struct Earlier {
 }
 
 impl Found {
-    /// By resource.
+    /// Groups the recovered state by resource.
     pub(crate) fn sorted(self) -> BTreeMap<String, Earlier> {
         let mut all: BTreeMap<String, Earlier> = BTreeMap::new();
         for record in self.pauses {

@@ -1,6 +1,8 @@
-//! The machine of one resource: all that is decided about it on this node. In the folder each file decides one thing: the role (`role.rs`, `turn.rs`), a
-//! takeover (`notice.rs`, `takeover.rs`), complaints (`watchdog.rs`), the life of the guardian (`process.rs`, `liveness.rs`, `ends.rs`), the vote of this node
-//! (`peers.rs`). What lasts only as long as one role, the lease among it, is its [`Tenure`](crate::tenure::Tenure) (`office.rs`). No hook is run here.
+//! The state machine of one resource: every decision that this node makes about it. No hook is run here.
+//!
+//! The submodules cover the role (`role_change.rs`), takeover, fencing and complaints (`failover/`), the life cycle of
+//! the worker (`worker/`) and this node's vote (`inbound.rs`). State that lasts only as long as one role, including the
+//! lease, is in the [`Tenure`](crate::tenure::Tenure), which `drive_role.rs` drives.
 
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -61,60 +63,64 @@ pub(crate) use takeover::Wish;
 use turn::Turn;
 use yielding::Yielded;
 
-/// The machine of one resource.
+/// The state machine of one resource.
 #[derive(Debug)]
 pub struct Supervisor {
     settings: Resource,
-    /// Originals are among the nodes: there is no lease. That is decided where the resource is made.
+    /// Set if the cluster includes legacy nodes, in which case there is no lease. Fixed when the supervisor is created.
     originals: Option<Box<Originals>>,
     leaving: bool,
-    /// It leaves because the daemon is being stopped.
+    /// The resource is leaving because the daemon is shutting down, not because it was removed from the configuration.
     comes_back: bool,
 
     role: Role,
     previous: Role,
-    /// Since when it has this role, and why; `None`: since the start.
+    /// When and why the current role was taken; `None` if it has not changed since startup.
     since: Option<(Instant, RoleReason)>,
-    /// Its turn to be started.
+    /// The resource's state in the start queue.
     turn: Turn,
-    /// Why the parts of the resource cannot work here, as was looked last.
+    /// Why the parts of the resource cannot work on this node, according to the latest check.
     faulty: Option<String>,
     hold_off_until: Option<Instant>,
 
     worker: Process,
     latest: Latest,
-    /// The role that the script has been told of, by the guardian that was started last.
+    /// The role that the most recently started worker announced to the script.
     told: Role,
-    /// The role that it knew before.
+    /// The role that was announced to the script before `told`.
     told_before: Role,
     ends: Ends,
     next: Next,
-    /// Until when the lease runs of which the primary's guardian has told, unless it was given back.
+    /// The end of the lease held as primary; `None` once it has been released.
     lease_until: Option<Instant>,
-    /// The nodes that have connected by protocol 1, and the vote of this node.
+    /// The sessions that peers opened with protocol 1, and this node's vote.
     peers: Peers,
     secrets: Secrets,
-    /// The connection of the primary that this node hears, with the lease.
+    /// Lease mode: the connection of the primary that this node currently hears.
     primary: Option<ConnId>,
-    /// What it has noticed of the end of a primary.
+    /// Detects the loss of the primary.
     notice: Notice,
-    /// A watchdog has said that the lease was given back, and the primary is still connected: what it says itself may be on its way.
+    /// When a witness reported that the lease was released while the primary was still connected. The primary's own
+    /// message may still be in transit.
     told_of_release: Option<Instant>,
     yielded: Yielded,
     complaints: Complaints,
 
     switchover: Option<Switchover>,
-    /// It was handed over from here, and nobody has been heard to run it since: the way back is a part of that, whatever `auto_takeover` says.
+    /// This node handed the resource over, and no node has been heard to run it since. Taking it back is part of the
+    /// switchover, regardless of `auto_takeover`.
     gave_away: bool,
-    /// A node has asked for the resource, over this connection, and the guardian here is told to hand it over; until when nobody else may ask.
+    /// A peer requested the resource over this connection, and the worker was asked to hand it over. Other requests are
+    /// refused until the given time.
     wanted_by: Option<(ConnId, Instant)>,
     notes: Notes,
-    /// Nodes that a primary has missed for long.
+    /// The nodes that this primary cannot reach, for the alert about long absences.
     missed: Missed,
     nowhere: Nowhere,
-    /// What runs where the configuration has something else by now: nothing is exchanged during a pause, nor when it could not be stopped.
+    /// The script or parts still in use although the configuration has changed. They are not replaced during a pause,
+    /// or if the resource could not be stopped.
     runs_as_before: Option<Started>,
-    /// The file has made a witness of this node, or a node of a witness, and that has had to wait.
+    /// The configuration has turned this node into a witness or back, and the role change had to be deferred.
     is_to_follow_file: bool,
 }
 
@@ -122,7 +128,7 @@ pub struct Supervisor {
 enum Process {
     None,
     Running(WorkerId),
-    /// It was told to end; KILL follows at `kill_at`.
+    /// The worker was asked to exit. It is killed at `kill_at`.
     Ending {
         id: WorkerId,
         kill_at: Option<Instant>,
@@ -131,7 +137,7 @@ enum Process {
 }
 
 impl Supervisor {
-    /// A resource in the role init. It gives no vote before [`vote_after`](Self::vote_after).
+    /// Creates a resource in the role init. It gives no vote before [`vote_after`](Self::vote_after) is called.
     pub(crate) fn new(now: Instant, settings: Resource, me: &str, legacy: bool) -> Self {
         Self {
             peers: Peers::new(settings.own_name(me)),
@@ -170,32 +176,32 @@ impl Supervisor {
         }
     }
 
-    /// What starts, stops and looks at the resource now.
+    /// The program that currently starts, stops and checks the resource.
     pub(crate) fn program(&self) -> &Program {
         self.runs_as_before.as_ref().map_or(&self.settings.exec, |runs| &runs.exec)
     }
 
-    /// The same, to be remembered.
+    /// Like `program`, but in a form that can be stored.
     fn started(&self) -> Started {
         self.runs_as_before.clone().unwrap_or_else(|| Started::by(&self.settings))
     }
 
-    /// The configuration in force.
+    /// The configuration in effect.
     pub const fn settings(&self) -> &Resource {
         &self.settings
     }
 
-    /// The role.
+    /// The current role.
     pub const fn role(&self) -> Role {
         self.role
     }
 
-    /// Since when it has this role, and why.
+    /// When and why the current role was taken.
     pub(crate) const fn role_since(&self) -> Option<&(Instant, RoleReason)> {
         self.since.as_ref()
     }
 
-    /// The guardian that runs, if any.
+    /// The current worker, if any, even if it was asked to exit.
     pub const fn worker(&self) -> Option<WorkerId> {
         match self.worker {
             Process::Running(id) | Process::Ending { id, .. } => Some(id),
@@ -203,18 +209,18 @@ impl Supervisor {
         }
     }
 
-    /// The guardian that runs and has not been told to end.
+    /// The current worker, unless it was asked to exit.
     const fn running(&self) -> Option<WorkerId> {
         if let Process::Running(id) = self.worker { Some(id) } else { None }
     }
 
-    /// Complaints that count: a watchdog's own, or those heard.
+    /// The number of complaints that still count: its own on a witness, otherwise those received.
     pub fn complaints(&self, now: Instant) -> u32 {
         let own = self.latest.tenure().filter(|_| self.role == Role::Watchdog).map(|tenure| &tenure.base.complaints);
         own.unwrap_or(&self.complaints).within(now, self.settings.complaint_interval)
     }
 
-    /// That it leaves, for a node that calls, or for an operator.
+    /// Why the resource is leaving, as text for a connecting peer or an operator.
     const fn why_leaving(&self) -> &'static str {
         if self.comes_back {
             "hastmon is being stopped there, or restarted"
@@ -223,27 +229,27 @@ impl Supervisor {
         }
     }
 
-    /// Nothing of it runs any more, and nothing shall.
+    /// Whether the resource is leaving and its last worker has exited.
     pub(crate) const fn is_gone(&self) -> bool {
         self.leaving && matches!(self.worker, Process::None)
     }
 
-    /// Nobody looks after it any more, and it may still run.
+    /// Whether the resource is no longer supervised although it may still be running.
     pub(crate) const fn is_left_to_itself(&self) -> bool {
         self.ends.stays
     }
 
-    /// No guardian of this role would find what runs.
+    /// Whether a worker in the current role would not detect a running resource.
     const fn role_runs_nothing(&self) -> bool {
         matches!(self.role, Role::Init | Role::Watchdog)
     }
 
-    /// Nothing is to run here, by the role or by the file, and `stop` is tried again and again.
+    /// Whether the resource must not run here, by role or by configuration, and `stop` is being retried.
     pub(crate) const fn is_left_running(&self) -> bool {
         (self.role_runs_nothing() || self.leaving) && self.ends.left_running.is_some() && self.ends.must_stop
     }
 
-    /// The daemon stops, or the resource has left the configuration.
+    /// Whether the daemon is shutting down or the resource was removed from the configuration.
     pub(crate) const fn is_leaving(&self) -> bool {
         self.leaving
     }
@@ -292,7 +298,7 @@ impl Supervisor {
         self.calm_down(cx);
     }
 
-    /// No change of role is under way.
+    /// Whether no role change is in progress.
     const fn is_settled(&self) -> bool {
         !matches!(self.worker, Process::Ending { .. })
     }

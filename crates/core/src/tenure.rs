@@ -1,9 +1,10 @@
-//! The tenure of one role: all of a resource's state that is made anew when its role or its guardian changes. It is a field of the
-//! [`Supervisor`](crate::supervisor::Supervisor), which reads it (`known.rs`) and changes it (`duties.rs`, `ending.rs`) between [`Tenure::attend`] and
-//! [`Tenure::finish_turn`].
+//! The role machine: all state of a resource that is recreated when its role or its worker changes. It is a field of
+//! the [`Supervisor`](crate::supervisor::Supervisor), which reads it (`role/query.rs`) and changes it
+//! (`role/commands.rs`, `role/shutdown.rs`) between [`Tenure::attend`] and [`Tenure::finish_turn`].
 //!
-//! When to start and stop stands in `primary.rs` and `secondary.rs`, the lease and the other nodes in `members.rs`, the guardian as it is known here in
-//! `ward.rs`. No hook is run here and no connection is held.
+//! `role/primary.rs` and `role/secondary.rs` decide when to start and stop the resource. `role/quorum.rs` manages the
+//! lease and the peers, and `role/worker_handle.rs` tracks the worker. The role machine itself runs no hooks and holds
+//! no connections.
 
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
@@ -64,48 +65,50 @@ use spacing::Spacing;
 use ward::Ward;
 use watch::Watch;
 
-/// The role machine and what the roles share.
+/// The state machine of one resource, for as long as its role and its worker stay the same.
 #[derive(Debug)]
 pub struct Tenure {
     pub(crate) base: Base,
-    /// The time of the last turn,
+    /// The time of the current or last step.
     now: Instant,
-    /// and whether that is still to be finished.
+    /// A step has begun and has not been finished yet.
     is_attended: bool,
-    /// It has had a turn with a guardian or with a lease: before that it knows nothing.
+    /// The machine has completed a step with a worker or with a lease. Before that, its state carries no information.
     pub(crate) has_begun: bool,
     duty: Duty,
-    /// The other nodes and the lease; `None` among originals.
+    /// The peers and the lease. `None` in legacy mode.
     members: Option<Box<Members>>,
-    /// Since when nothing was worth a word.
+    /// When the last event worth logging occurred.
     calm_since: Instant,
-    /// The original whose failure has made this node primary.
+    /// The legacy node whose failure made this node primary.
     replaces: Option<Address>,
     handover: Option<Handover>,
-    /// One that was asked for then: to this node, or to the best one.
+    /// A requested switchover that has not begun yet: the time of the request, and the target node (`None` for the best
+    /// one).
     early_handover: Option<(Instant, Option<String>)>,
-    /// This secondary is to ask the primary for the resource, as soon as it is ready for it.
+    /// Until this time, this secondary tries to request a handover from the primary, as soon as it is ready to run the
+    /// resource.
     fetches_until: Option<Instant>,
-    /// The end waits until then for calls that are under way.
+    /// Until this time, the shutdown waits for connections that are still being established.
     greets_until: Option<Instant>,
 }
 
 #[derive(Debug)]
 enum Duty {
-    /// Only tells the script of the change to init.
+    /// Only notifies the script of the change to `init`.
     Init,
     Primary(Primary),
     Secondary(Secondary),
-    /// With the lease: the supervisor tells it when to complain.
+    /// A witness in lease mode. The supervisor decides when it complains.
     Watchdog {
         hears_primary: bool,
     },
-    /// A watchdog among originals.
+    /// A witness in legacy mode, which polls the other nodes.
     Polls(Polls),
 }
 
 impl Duty {
-    /// A primary beats to this node.
+    /// Whether a primary is sending heartbeats to this node.
     const fn hears_primary(&self) -> bool {
         match self {
             Self::Secondary(secondary) => secondary.hears_primary(),
@@ -116,18 +119,18 @@ impl Duty {
 }
 
 impl Tenure {
-    /// Takes up a role.
+    /// Creates the machine for a role.
     pub fn new(now: Instant, assignment: Assignment) -> Box<Self> {
         let mut tenure = Self::of(now, assignment);
         if matches!(tenure.duty, Duty::Init) {
             tenure.end(Farewell::AsOrdered, "", EndMode::Orderly);
         }
-        // The lease that it was to keep may be over by now.
+        // The lease that the machine inherits may already have expired.
         tenure.look_at_the_clock(now);
         tenure
     }
 
-    /// What a new guardian is told with its charge.
+    /// The first request for a new worker, which is sent with its start parameters.
     pub fn first_brief(&mut self) -> Brief {
         self.base.ward.flush(self.now, self.base.heartbeat(), self.will()).1.unwrap_or_default()
     }
@@ -136,7 +139,7 @@ impl Tenure {
         let (is, state) = assignment.adopted.clone().unzip();
         let mut ward = Ward::new(now, is);
         if assignment.only_stops() {
-            // Nobody renews the lease of that.
+            // Stop urgently, because nobody renews the lease of the leftover resource.
             ward.tell(Command::Hurry);
         }
         let Assignment { node, resource, role, changed_from, replaces, lease, is_one_of_many, .. } = assignment;
@@ -165,7 +168,7 @@ impl Tenure {
             leaves_running: false,
             has_last_word: false,
             secures_until: None,
-            // A watchdog stops nothing: it would wait for ever to have done so.
+            // A witness stops nothing, so it would wait forever for the stop.
             must_stop: role != Role::Watchdog && lease.as_ref().is_some_and(|part| part.must_stop),
             hands_over: false,
             next_link: 1,
@@ -207,7 +210,8 @@ impl Tenure {
         })
     }
 
-    /// Begins a turn, unless one is under way. The clock comes before all news. `None`: the tenure is over.
+    /// Begins a step, unless one is in progress. Deadlines are checked before any input is handled. Returns `None` if
+    /// the machine has ended.
     pub fn attend(&mut self, now: Instant) -> Option<&mut Self> {
         if self.farewell().is_some() {
             return None;
@@ -220,14 +224,14 @@ impl Tenure {
         Some(self)
     }
 
-    /// News of a session with another node.
+    /// Handles an event of a session with another node.
     pub fn on_session(&mut self, session: SessionId, event: SessionEvent) {
         if let Some(members) = &mut self.members {
             members.on_link(self.now, &mut self.base, session, event);
         }
     }
 
-    /// Something comes from a node of hastmon 0.3.
+    /// Handles an input from a legacy node (hastmon 0.3).
     pub fn on_original(&mut self, said: OriginalInput) {
         let (now, base) = (self.now, &mut self.base);
         match (said, &mut self.duty) {
@@ -238,7 +242,7 @@ impl Tenure {
         }
     }
 
-    /// Takes an account from which nothing follows but that a brief has come; says whether it is one.
+    /// Handles a report that only acknowledges a request. Returns false, and does nothing, for any other report.
     pub(crate) fn takes_receipt(&mut self, now: Instant, account: &Account) -> bool {
         let is_receipt = account.deeds.is_empty()
             && !account.is.is_closed
@@ -250,7 +254,7 @@ impl Tenure {
         is_receipt
     }
 
-    /// The guardian has spoken.
+    /// Handles a report from the worker.
     pub fn on_account(&mut self, account: Account) {
         let now = self.now;
         if self.is_dormant() {
@@ -259,18 +263,19 @@ impl Tenure {
         let mut deeds = self.base.hear(now, account);
         deeds.retain(|deed| *deed != Deed::FollowsKilled || (self.members.is_some() && self.role() != Role::Watchdog));
         if self.role() == Role::Primary && self.base.ending.is_none() && !self.base.ward.is_open() {
-            // A renewal has come too late for the guardian.
+            // The worker has closed because a renewal reached it too late.
             self.lose_lease(now, now);
         }
         deeds.into_iter().for_each(|deed| self.base.on_deed(now, deed));
     }
 
-    /// Nobody is called and no vote is asked for before there is a guardian. A lease that is held is renewed meanwhile.
+    /// Whether the machine still waits for its worker. Until the worker has started, it neither connects to peers nor
+    /// requests votes. A machine that holds a lease does not wait, because it must renew the lease.
     fn is_dormant(&self) -> bool {
         !self.base.ward.has_begun() && self.members.as_deref().and_then(Members::epoch).is_none()
     }
 
-    /// The silence of other nodes counts from now on.
+    /// Ends the wait for the worker. The silence of other nodes counts from now on.
     fn begin(&mut self, now: Instant) {
         match (&mut self.members, &mut self.duty) {
             (Some(members), _) => members.begin(now),
@@ -280,7 +285,7 @@ impl Tenure {
         }
     }
 
-    /// When it wants its next turn.
+    /// When the machine needs its next step.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Instant> {
         if self.is_attended {
@@ -314,12 +319,13 @@ impl Tenure {
         [duty, members, lease, self.hands_over_until()].into_iter().flatten().min()
     }
 
-    /// Until everything is stopped the lease is renewed: nobody else shall start meanwhile.
+    /// Whether heartbeats continue. The lease is renewed until the resource has stopped, so that no other node starts
+    /// it in the meantime.
     fn keeps_in_touch(&self) -> bool {
         self.base.secures_until.is_some() || self.base.ending.is_none() || self.base.ward.is_ending()
     }
 
-    /// How it has ended, when the guardian has been told to leave.
+    /// Why the machine has ended. `None` until the worker has been ordered to exit.
     pub fn farewell(&self) -> Option<&Farewell> {
         self.base.ending.as_ref().filter(|ending| ending.is_over).map(|ending| &ending.farewell)
     }
@@ -333,7 +339,7 @@ impl Tenure {
         }
     }
 
-    /// Everything that depends on the time or on a hook that is over.
+    /// Does everything that depends on the time or on a finished hook.
     fn tick(&mut self, now: Instant) {
         self.tick_members(now);
         self.mind_lease(now);
@@ -367,14 +373,14 @@ impl Tenure {
             members.tell_state(now, &mut self.base);
         }
         self.continue_ending(now);
-        // A `stop` may have begun only now, when the votes could not be kept.
+        // A `stop` may have begun only just now, if the votes could not be pinned.
         if let (true, Duty::Primary(primary)) = (self.base.ward.is_ending(), &mut self.duty) {
             primary.stay_in_touch(now, &mut self.base);
         }
         self.mind_lease(now);
     }
 
-    /// The other nodes and the lease: what the role must know of it.
+    /// Runs the timers of the quorum, and passes its events to the role.
     fn tick_members(&mut self, now: Instant) {
         if !self.keeps_in_touch() {
             return;
@@ -405,17 +411,18 @@ impl Tenure {
         }
     }
 
-    /// Whatever comes first after a deadline shows how late this process is, be it the timer or not.
+    /// Measures how late this process is. The first input after a deadline shows that, whether or not it is the timer.
     fn note_lateness(&mut self, now: Instant) {
         let late = self.base.lateness.note(now, self.due());
         self.base.spacing.note_late(now, late, self.base.heartbeat());
-        // A watchdog says so where it begins its count anew.
+        // Only a primary logs this here. A witness logs it where it restarts its count of silence.
         if late > self.base.heartbeat() / 2 && matches!(self.duty, Duty::Primary(_)) {
             self.base.event(Event::WokeLate { by: late });
         }
     }
 
-    /// News that have waited while this process was frozen must not hide how long that was.
+    /// Acts on expired deadlines before any input is handled, so that input queued while this process was frozen cannot
+    /// hide how long the freeze was.
     fn look_at_the_clock(&mut self, now: Instant) {
         self.mind_lease(now);
         let is_idle = self.base.ending.is_some() || self.is_dormant();
@@ -430,7 +437,8 @@ impl Tenure {
         }
     }
 
-    /// Hands the lease to the guardian: here votes become the right to run. A primary whose lease is over gives up its role.
+    /// Passes the lease to the worker as a permit: this is where votes become the right to run the resource. A primary
+    /// whose lease has expired gives up its role.
     fn mind_lease(&mut self, now: Instant) {
         let Some(members) = &mut self.members else { return self.mind_contact() };
         if matches!(self.duty, Duty::Secondary(_)) && self.base.state == State::Stopped {
@@ -449,7 +457,8 @@ impl Tenure {
         self.give_up(GiveUp::LeaseLost { late });
     }
 
-    /// Among originals a primary that nobody hears gives up. When its daemon hangs, the guardian does so a moment later.
+    /// Legacy mode: a primary that has lost contact with all nodes gives up. The permit set here makes the worker do so
+    /// a moment later if the daemon hangs.
     fn mind_contact(&mut self) {
         let Duty::Primary(primary) = &mut self.duty else { return };
         let base = &mut self.base;
@@ -463,7 +472,7 @@ impl Tenure {
         }));
     }
 
-    /// All that follows from the news of this turn, and from the time.
+    /// Finishes the step, and returns all actions that follow from its inputs and from the time.
     pub fn finish_turn(&mut self) -> Vec<Action> {
         let now = self.now;
         self.is_attended = false;
@@ -471,7 +480,7 @@ impl Tenure {
             self.has_begun = true;
             self.tick(now);
         }
-        // A machine that is late has the more reason to be calm.
+        // A `WokeLate` event does not count: an overloaded host needs the steady path all the more.
         let is_news =
             |action: &Action| matches!(action, Action::Event(event) if !matches!(event, Event::WokeLate { .. }));
         if !self.base.spacing.is_one_of_many() && self.base.out.iter().any(is_news) {
@@ -480,7 +489,8 @@ impl Tenure {
         if self.base.ending.is_some() {
             self.base.ward.chores_at = None;
         }
-        // The guardian first: a question may free votes sooner than its permit has said so far.
+        // The worker's actions come first: a vote request may free votes earlier than the worker's current permit
+        // assumes.
         let (deadline, brief) = self.base.ward.flush(now, self.base.heartbeat(), self.will());
         self.base.out.splice(..0, deadline.map(Action::Deadline).into_iter().chain(brief.map(Action::Brief)));
         core::mem::take(&mut self.base.out)

@@ -1,4 +1,4 @@
-//! For the tests of the state machines: a worker, or a main daemon, on a virtual clock. Nothing here decides anything.
+//! Test harnesses for the state machines: a role machine with its worker, or a main daemon, on a virtual clock.
 
 extern crate std;
 
@@ -34,14 +34,14 @@ pub(crate) mod worker;
 
 pub(crate) use bench::DaemonBench;
 
-/// The remotes of node `a`, where every test runs: two that may be primary, ...
+/// The first remote of node `a`, on which every test runs. Both `B` and `C` may be primary.
 pub(crate) const B: &str = "tcp4://10.0.0.2";
 pub(crate) const C: &str = "tcp4://10.0.0.3";
-/// ... and a watchdog, which is only a friend.
+/// The address of a witness, which is only a friend.
 pub(crate) const WATCHDOG: &str = "10.0.0.9";
 pub(crate) const RESOURCE: &str = "r";
 
-/// What a worker among originals is told that has just begun; the resource has these settings.
+/// Returns the setup of a newly started role in legacy mode, for a resource with these settings.
 pub(crate) fn assignment(role: Role, settings: &str) -> Assignment {
     let resource = resource(settings);
     Assignment {
@@ -70,8 +70,8 @@ pub(crate) fn address(text: &str) -> Address {
     text.parse().unwrap()
 }
 
-/// The configuration of node `a`: heartbeat 1 s, complaint_count 3, timeout 2 s, unless `settings` say otherwise. `friendless`: nobody may
-/// poll. What follows a `|` stands around the resource.
+/// Builds the configuration of node `a`: heartbeat 1 s, `complaint_count` 3 and timeout 2 s, unless `settings` override
+/// them. The word `friendless` removes the friends. Settings after a `|` are placed outside the resource.
 pub(crate) fn config(settings: &str) -> Config {
     let friendless = settings.contains("friendless");
     let settings = settings.replace("friendless", "");
@@ -111,13 +111,13 @@ pub(crate) fn resource(settings: &str) -> Resource {
 
 pub(crate) const START: Instant = Instant::from_nanos(1_000_000_000_000);
 
-/// A script whose hooks take no time.
+/// A simulated script whose hooks take no time.
 #[derive(Clone, Debug)]
 pub(crate) struct Script {
     pub(crate) runs: bool,
     pub(crate) start_works: bool,
     pub(crate) stop_works: bool,
-    /// What `status` says when the resource does not run.
+    /// The exit code of `status` when the resource is not running.
     pub(crate) stopped: i32,
 }
 
@@ -142,25 +142,25 @@ impl Script {
     }
 }
 
-/// A worker on a virtual clock.
+/// A role machine and its worker on a virtual clock.
 pub(crate) struct Bench {
     pub(crate) worker: Box<Worker>,
     pub(crate) now: Instant,
-    /// What it wanted done, with the time since the start, and nobody has looked at yet.
+    /// The actions that the test has not consumed yet, each with the time since the start.
     pub(crate) actions: Vec<(Duration, Action)>,
-    /// Ends every hook at once; without it the test does.
+    /// The script that finishes every hook at once. Without it, the test finishes them.
     pub(crate) script: Option<Script>,
     pub(crate) running: Vec<Call>,
     pub(crate) farewell: Option<Farewell>,
 }
 
 impl Bench {
-    /// Hooks end when the test says so.
+    /// Creates a bench on which the test finishes each hook.
     pub(crate) fn new(role: Role, settings: &str) -> Self {
         Self::of(assignment(role, settings), None)
     }
 
-    /// Hooks end at once.
+    /// Creates a bench on which hooks finish at once.
     pub(crate) fn with_script(role: Role, settings: &str) -> Self {
         Self::of(assignment(role, settings), Some(Script::GOOD))
     }
@@ -223,7 +223,7 @@ impl Bench {
         self.note(actions);
     }
 
-    /// Lets time pass, and fires each timer at its time.
+    /// Advances the clock, and fires each timer on time.
     pub(crate) fn wait(&mut self, span: Duration) {
         let until = self.now + span;
         while self.farewell.is_none()
@@ -235,17 +235,17 @@ impl Bench {
         self.now = until;
     }
 
-    /// Lets time pass unnoticed.
+    /// Advances the clock without firing any timer.
     pub(crate) fn freeze(&mut self, span: Duration) {
         self.now = self.now + span;
     }
 
-    /// The hook that runs (last).
+    /// Returns the running hook that was started last.
     pub(crate) fn runs(&self) -> Option<Hook> {
         self.running.last().map(|call| call.hook)
     }
 
-    /// The running hook, which must be this one, ends with this code.
+    /// Checks that `hook` is running, and finishes it with this exit code.
     pub(crate) fn ends(&mut self, hook: Hook, code: i32) {
         assert_eq!(self.runs(), Some(hook));
         let call = self.running.last().unwrap().id;
@@ -257,12 +257,12 @@ impl Bench {
         self.exited(call, Exit::Signal(signal));
     }
 
-    /// What it wanted done since the last look, in the order of time.
+    /// Takes the actions since the last check, in order.
     pub(crate) fn take(&mut self) -> Vec<Action> {
         self.actions.drain(..).map(|(_, action)| action).collect()
     }
 
-    /// Hooks that were called since the last look, with the time since the start.
+    /// Takes the hooks started since the last check, each with the time since the start.
     pub(crate) fn hooks(&mut self) -> Vec<(Duration, Hook)> {
         let hook = |(at, action)| match action {
             Action::RunHook(call) => Some((at, call.hook)),
@@ -271,12 +271,12 @@ impl Bench {
         self.actions.drain(..).filter_map(hook).collect()
     }
 
-    /// How often a hook was called since the last look.
+    /// Returns how often a hook was started since the last check.
     pub(crate) fn calls(&mut self, hook: Hook) -> usize {
         self.hooks().iter().filter(|(_, called)| *called == hook).count()
     }
 
-    /// Events since the last look, as they are told.
+    /// Takes the events logged since the last check.
     pub(crate) fn told(&mut self) -> Vec<Event> {
         let event = |action| match action {
             Action::Event(event) => Some(event),
@@ -293,7 +293,7 @@ impl Bench {
         self.tenure().state()
     }
 
-    /// The attempt to connect to a remote, or the poll of it, that was begun last.
+    /// Returns the latest connection attempt or poll for a remote node.
     pub(crate) fn link(&self, remote: &str) -> SessionId {
         let link = |(_, action): &(Duration, Action)| match action {
             Action::Connect(link, to) | Action::Original(OriginalAction::Poll(link, to)) if *to == address(remote) => {
@@ -308,7 +308,7 @@ impl Bench {
         self.give(Input::Link(link, event));
     }
 
-    /// A connection to a secondary is made, and its first heartbeat answered.
+    /// Completes the connection to a secondary and answers its first heartbeat.
     pub(crate) fn connect(&mut self, remote: &str, state: State) -> SessionId {
         let link = self.link(remote);
         self.news(link, SessionEvent::Up);
@@ -330,7 +330,7 @@ impl Bench {
         self.news(link, SessionEvent::Answer { seq, state: Ok(state) });
     }
 
-    /// Lets time pass in which these connections stay alive.
+    /// Advances the clock while answering the heartbeats on these connections.
     pub(crate) fn wait_connected(&mut self, span: Duration, links: &[(SessionId, State)]) {
         let until = self.now + span;
         while self.now < until {
@@ -351,7 +351,7 @@ impl Bench {
         })
     }
 
-    /// A watchdog's poll is answered.
+    /// Delivers the result of a witness's poll.
     pub(crate) fn polled(&mut self, remote: &str, answer: Result<(Role, State), &str>) {
         let link = self.link(remote);
         self.give(Input::Original(OriginalInput::Polled { link, answer: answer.map_err(ToString::to_string) }));

@@ -1,4 +1,5 @@
-//! Time as the state machines see it: an argument, never read here.
+//! Time types for the state machines. The current time is always passed in as an argument; this crate never reads a
+//! clock.
 
 use core::fmt;
 use core::ops::{Add, Sub};
@@ -6,11 +7,12 @@ pub use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-/// How much two clocks may differ in speed, in per cent. Quartz is a thousand times better; a guest whose clock is dragged along is not.
+/// The allowed difference between the rates of two clocks, in percent. A quartz clock is a thousand times better, but
+/// the clock of a virtual machine may not be.
 pub const DRIFT_PER_CENT: u32 = 1;
 
-/// A moment on a clock that no one can set and that goes on counting while the machine sleeps.
-/// Nanoseconds since an origin that is the same for all processes of one host (its boot).
+/// A point in time on a clock that cannot be set and keeps counting while the host is suspended. Counted in nanoseconds
+/// since boot, so it is the same for all processes of one host.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 pub struct Instant(u64);
 
@@ -49,8 +51,8 @@ impl Sub<Duration> for Instant {
     }
 }
 
-/// A length of time that was measured, as people are told of it: nobody needs parts of a millisecond. Seconds have one digit after the point, or as
-/// many as the format says.
+/// Displays a measured duration for people, without fractions of a millisecond. Seconds have one decimal, unless the
+/// format specifies a precision.
 #[derive(Clone, Copy, Debug)]
 pub struct Told(pub Duration);
 
@@ -65,22 +67,23 @@ impl fmt::Display for Told {
     }
 }
 
-/// How long to set a timer for whose clock may be slewed, when `left` is left until a moment of this one: a tenth less, which is more than any clock
-/// is slewed by. Then look again.
+/// How long to set a timer whose clock may be slewed, if `left` remains on the unslewed clock. The result is a tenth
+/// shorter, which is more than any clock is slewed. Check the time again when the timer fires.
 #[must_use]
 pub fn look_after(left: Duration) -> Duration {
-    /// What is left of a shorter wait is less than any process may be late by.
+    /// For a wait this short, the error from slewing is below normal scheduling delays.
     const SHORT: Duration = Duration::from_millis(20);
     if left <= SHORT { left } else { left - left / 10 }
 }
 
-/// The heartbeat after the one that was due: on the same grid, and in the future, however late this one is.
+/// The heartbeat after the one due at `due`: one interval later, or one interval from `now` if that time has already
+/// passed.
 pub(crate) fn next_beat(due: Instant, now: Instant, interval: Duration) -> Instant {
     let next = due + interval;
     if next > now { next } else { now + interval }
 }
 
-/// A length of time as a number of milliseconds, with a fraction down to the microsecond: for JSON, under a name that ends in `_ms`.
+/// Serializes a duration as milliseconds with microsecond precision, for JSON fields whose names end in `_ms`.
 pub mod as_ms {
     use serde::{Deserialize as _, Deserializer, Serializer, de};
 
@@ -89,30 +92,30 @@ pub mod as_ms {
     /// Microseconds in a millisecond.
     const US_PER_MS: f64 = 1e3;
 
-    /// Writes it.
+    /// Serializes a duration as milliseconds.
     ///
     /// # Errors
-    /// Those of the serializer.
+    /// Fails if the serializer fails.
     pub fn serialize<S: Serializer>(span: &Duration, serializer: S) -> Result<S::Ok, S::Error> {
         // Whole numbers of microseconds up to 285 years are exact.
         let us = u64::try_from(span.as_micros()).unwrap_or(u64::MAX);
         serializer.serialize_f64(us as f64 / US_PER_MS)
     }
 
-    /// Reads it.
+    /// Deserializes a duration from milliseconds.
     ///
     /// # Errors
-    /// It is no number, negative, or longer than can be counted.
+    /// Fails if the value is not a number, is negative, or is too large.
     pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Duration, D::Error> {
         let ms = f64::deserialize(deserializer)?;
         let span = Duration::try_from_secs_f64(ms / 1e3).map_err(de::Error::custom)?;
-        // The fraction is that of a decimal number again.
+        // Round to whole microseconds, to undo the floating-point error.
         let us = (span + Duration::from_nanos(500)).as_micros();
         Ok(Duration::from_micros(u64::try_from(us).unwrap_or(u64::MAX)))
     }
 }
 
-/// The same where there may be none.
+/// Serializes an optional duration as milliseconds, like `as_ms`.
 pub mod as_ms_or_none {
     use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
@@ -122,18 +125,18 @@ pub mod as_ms_or_none {
     #[serde(transparent)]
     struct Ms(#[serde(with = "as_ms")] Duration);
 
-    /// Writes it.
+    /// Serializes an optional duration as milliseconds.
     ///
     /// # Errors
-    /// Those of the serializer.
+    /// Fails if the serializer fails.
     pub fn serialize<S: Serializer>(span: &Option<Duration>, serializer: S) -> Result<S::Ok, S::Error> {
         span.map(Ms).serialize(serializer)
     }
 
-    /// Reads it.
+    /// Deserializes an optional duration from milliseconds.
     ///
     /// # Errors
-    /// It is no number, negative, or longer than can be counted.
+    /// Fails if the value is not a number, is negative, or is too large.
     pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Duration>, D::Error> {
         Ok(Option::<Ms>::deserialize(deserializer)?.map(|Ms(span)| span))
     }

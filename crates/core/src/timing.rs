@@ -1,6 +1,6 @@
-//! What the settings of a resource come to in time: the arithmetic that the machines go by, for those who tell of it.
+//! The times that follow from a resource's configuration. The state machines and the reports use the same formulas.
 //!
-//! Decides how long each thing takes at most, or about; never waits for anything.
+//! This module computes maximum or approximate durations. It never waits.
 
 use crate::config::Resource;
 use crate::lease::{Budget, Terms, with_drift};
@@ -8,19 +8,20 @@ use crate::pair::{head_start, is_fenced_pair, lease_with_fencing};
 use crate::time::Duration;
 use crate::types::Role;
 
-/// A renewal may be late by this part of a heartbeat, on a machine that has other things to do.
+/// On a busy host, a renewal may be late by the heartbeat interval divided by this number.
 const PATIENCE_PARTS: u32 = 16;
-/// The same, where nothing depends on it yet; a watchdog has asked by itself before.
+/// The divisor for the larger tolerance of early complaints, which cannot cause a takeover yet. By then the witness has
+/// sent a request of its own.
 const EARLY_PATIENCE_PARTS: u32 = 2;
 
-/// A turn to start is held for so many heartbeats beyond what is waited for: a round of votes, the change of the worker, a `status`, and one
-/// for what is late.
+/// The extra heartbeats for which a start slot is held, beyond the expected wait: one each for a round of votes, the
+/// replacement of the worker and a `status`, and one for delays.
 const TURN_BEATS: u32 = 4;
 
-/// A single heartbeat may be late.
+/// The minimum silence before a takeover, in heartbeats, because a single heartbeat may be late.
 const LEAST_SILENT_BEATS: u32 = 2;
 
-/// How long a lease of this resource lasts, and how long its end may take after that.
+/// The lease time and the stop budget of this resource.
 pub fn terms(resource: &Resource) -> Terms {
     Terms {
         lease: lease_with_fencing(resource),
@@ -28,29 +29,33 @@ pub fn terms(resource: &Resource) -> Terms {
     }
 }
 
-/// How long after the last sign of a primary a watchdog makes complaint number `count`, counted from 1. Only the one that is enough has to come
-/// as soon as it may: with those before it there is time for a sign that is late on a busy machine.
+/// How long after the last sign of a primary a witness sends complaint number `count` (counted from 1). Only the
+/// deciding complaint must come as early as possible. Earlier ones allow more time for a late heartbeat from a busy
+/// host.
 pub fn complaint_after(resource: &Resource, count: u32) -> Duration {
     let parts = if count < complaints_needed(resource) { EARLY_PATIENCE_PARTS } else { PATIENCE_PARTS };
     resource.heartbeat_interval * count + resource.heartbeat_interval / parts
 }
 
-/// How many complaints make a secondary take over, among originals; and one with the lease that does not notice the end of a primary by itself.
+/// How many complaints make a secondary take over. This applies among legacy nodes, and in lease mode to a secondary
+/// that does not detect the loss of the primary itself.
 pub const fn complaints_needed(resource: &Resource) -> u32 {
     resource.complaint_count.saturating_add(1)
 }
 
-/// How long a secondary hears no primary before it takes over, by itself; not longer than a primary goes on when nobody hears it.
+/// How long a secondary must hear no primary before it takes over on its own. This is never longer than a primary
+/// continues without replies.
 pub fn silence_limit(resource: &Resource) -> Duration {
     (resource.heartbeat_interval * resource.complaint_count.max(LEAST_SILENT_BEATS)).min(resource.lease)
 }
 
-/// How long after its last renewal the votes of a primary that has lost its power are free.
+/// How long after its last renewal the votes of a primary that has lost power become free.
 pub fn votes_free(resource: &Resource) -> Duration {
     with_drift(terms(resource).hold())
 }
 
-/// About how long after the last sign of a primary that has lost its power another node begins to start the resource.
+/// The approximate time from the last sign of a primary that has lost power until another node begins to start the
+/// resource.
 pub fn takeover(resource: &Resource) -> Duration {
     if is_fenced_pair(resource) {
         return with_drift(resource.lease) + head_start(resource);
@@ -58,19 +63,19 @@ pub fn takeover(resource: &Resource) -> Duration {
     silence_limit(resource).max(votes_free(resource))
 }
 
-/// Of two hosts with a fence script: the shortest time from the end of a daemon in this role until the other host has its host turned off. That is much less
-/// than their lease, which outlasts the fence script.
+/// With two nodes and a fence script: the shortest time from the exit of a daemon in this role until the peer fences
+/// its host. This is much shorter than the lease, which also covers the run time of the fence script.
 pub fn fenced_after(resource: &Resource, role: Role) -> Option<Duration> {
     let since_heard = if role == Role::Primary { takeover(resource) } else { resource.lease };
     is_fenced_pair(resource).then(|| since_heard.saturating_sub(resource.heartbeat_interval))
 }
 
-/// How long a primary may have its turn to start: after that others begin, whatever its `start` does.
+/// How long a primary may hold its start slot. After that, other resources may start, whatever its `start` does.
 pub fn turn_to_start(resource: &Resource) -> Duration {
     resource.start_timeout + resource.heartbeat_interval * TURN_BEATS
 }
 
-/// How long a secondary may have its turn without winning the lease.
+/// How long a secondary may hold its start slot without winning the lease.
 pub fn turn_to_win(resource: &Resource) -> Duration {
     votes_free(resource) + resource.heartbeat_interval * TURN_BEATS
 }

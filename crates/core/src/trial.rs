@@ -1,5 +1,6 @@
-//! Whether the script of a resource may be tried on this node. That starts it here, so it may run nowhere else, and nobody may start it meanwhile.
-//! Decides by what each node says of the resource; asks nobody, and starts nothing.
+//! Decides whether a test run (`test-exec`) of a resource's script is safe on this node. A test run starts the resource
+//! here, so it must not be running elsewhere, and no node may start it meanwhile. The decision uses the status that
+//! each node reported; this module sends no requests and starts nothing.
 
 use alloc::format;
 use alloc::string::{String, ToString as _};
@@ -10,20 +11,21 @@ use crate::types::Role;
 use crate::wire::detail::Detail;
 use crate::wire::reply::ResourceStatus;
 
-/// What speaks against it, in sentences without their ends.
+/// The reasons against a test run, as sentences without a final period.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Objections {
-    /// It runs, or hastmon would interfere here: whatever an operator says.
+    /// Reasons that an operator cannot override: the resource is running, or hastmon would interfere on this node.
     pub certain: Vec<String>,
-    /// It may run, or be started: unless an operator knows better.
+    /// Reasons that an operator can override: the resource may be running or may be started.
     pub possible: Vec<String>,
 }
 
-/// What another node says, or why it says nothing.
+/// A peer's name and its status, or the reason why the status is unavailable.
 pub type Answer = (String, Result<ResourceStatus, Reason<NoContact>>);
 
 impl Objections {
-    /// `here`: what the daemon of this node says; `others`: each other node of the resource.
+    /// Collects the objections. `here` is the status from the local daemon; `others` has an entry for each other node
+    /// of the resource.
     pub fn to(name: &str, here: &ResourceStatus, others: &[Answer]) -> Self {
         let mut found = Self::default();
         let me = here.detail.as_ref().map_or("", |detail| &detail.node);
@@ -43,7 +45,7 @@ impl Objections {
     }
 
     fn look_at_role_here(&mut self, name: &str, here: &ResourceStatus) {
-        // Where it runs is told, which says more.
+        // Another objection names the node that runs the resource, which is more informative.
         if here.detail.as_ref().is_some_and(|detail| detail.runs_on.is_some()) {
             return;
         }
@@ -71,7 +73,7 @@ impl Objections {
         status.detail.iter().for_each(|detail| self.look_at_detail(name, me, node, detail));
     }
 
-    /// What a node knows of others, this one or another.
+    /// Checks what one node, local or remote, knows about the cluster.
     fn look_at_detail(&mut self, name: &str, me: &str, node: &str, detail: &Detail) {
         if let Some(runs_on) = &detail.runs_on {
             add(&mut self.certain, format!("{name} runs on {runs_on}"));
@@ -81,7 +83,7 @@ impl Objections {
             self.may(format!("{name} is paused by {by} on {on}, and may have been left running without hastmon"));
         }
         match &detail.bound {
-            // Its own vote binds it to nothing but what it runs itself, and that is what is tried.
+            // A vote bound to this node covers only what this node runs, and that is the subject of the test run.
             Some((holder, _)) if holder == me => {}
             Some((holder, _)) if detail.is_bound_kept => {
                 self.may(format!("{node} keeps its vote for {holder}, where {name} may run"));
@@ -98,7 +100,7 @@ impl Objections {
     }
 }
 
-/// Two nodes may know the same.
+/// Adds a reason unless it is already listed; two nodes may report the same fact.
 fn add(list: &mut Vec<String>, why: String) {
     if !list.contains(&why) {
         list.push(why.to_string());
@@ -143,7 +145,7 @@ mod tests {
     fn a_resource_that_is_off_on_all_nodes_may_be_tried() {
         let found = Objections::to("web", &status("b", Role::Init), &others(Ok(status("a", Role::Init))));
         assert_eq!(found, Objections::default());
-        // The vote of this node for itself is from before.
+        // This node's vote for itself is left over from an earlier lease.
         let here = with(status("b", Role::Init), |detail| detail.bound = Some(("b".into(), Duration::from_secs(3))));
         assert_eq!(Objections::to("web", &here, &others(Ok(status("a", Role::Init)))), Objections::default());
     }

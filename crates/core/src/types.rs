@@ -1,4 +1,4 @@
-//! The words that every part shares: role, state and error numbers, as protocol 0 numbers them.
+//! Basic types used throughout hastmon: roles, states and error codes, numbered as in protocol 0.
 
 use core::str::FromStr;
 
@@ -29,7 +29,8 @@ pub enum Role {
     Primary = 2,
     /// Makes sure that the resource does not run here, and stands by.
     Secondary = 3,
-    /// Polls everybody and complains to the secondaries.
+    /// Runs nothing, but votes and complains to the secondaries if no primary runs the resource. In legacy mode it
+    /// polls all nodes. The configuration keyword is `watchdog`.
     Watchdog = 4,
 }
 
@@ -37,23 +38,23 @@ impl Role {
     /// All roles, in the order of their numbers.
     pub const ALL: [Self; 4] = [Self::Init, Self::Primary, Self::Secondary, Self::Watchdog];
 
-    /// Its number.
+    /// The number of this role in protocol 0.
     pub const fn to_wire(self) -> u8 {
         self as u8
     }
 
-    /// The role of a number of protocol 0; `None` for "undefined" and for numbers that stand for nothing.
+    /// The role for a number of protocol 0. `None` for "undefined" and for unknown numbers.
     pub fn from_wire(number: u8) -> Option<Self> {
         Self::ALL.into_iter().find(|role| role.to_wire() == number)
     }
 
-    /// The word for this role in the configuration, on the command line and in `status`.
+    /// The name of this role in the configuration, on the command line and in `status`.
     pub fn as_str(self) -> &'static str {
         self.into()
     }
 }
 
-/// A word that is no role.
+/// The error for a string that is not the name of a role.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("not a role: init, primary, secondary or watchdog")]
 pub struct NotARole;
@@ -66,7 +67,7 @@ impl FromStr for Role {
     }
 }
 
-/// What is known of the resource on one node, with its number in protocol 0.
+/// The known state of the resource on one node, with its number in protocol 0.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize, strum::Display, strum::IntoStaticStr,
 )]
@@ -77,18 +78,18 @@ pub enum State {
     /// Nothing is known, or `status` gave no clear answer.
     #[default]
     Unknown = 0,
-    /// Ready to run (an original may send it).
+    /// Ready to run. A legacy node may send this state.
     #[strum(serialize = "ready to run")]
     Ready = 1,
-    /// `start` runs, or has run and `status` does not yet say that the resource runs.
+    /// `start` is running, or has finished and `status` has not yet reported the resource as running.
     Starting = 2,
     /// The resource runs.
     Run = 3,
-    /// `stop` runs.
+    /// `stop` is running.
     Stopping = 4,
     /// The resource does not run.
     Stopped = 5,
-    /// `stop` failed or outlived its time: the resource may still run.
+    /// `stop` failed or timed out, so the resource may still be running.
     Failed = 6,
 }
 
@@ -97,17 +98,17 @@ impl State {
     pub const ALL: [Self; 7] =
         [Self::Unknown, Self::Ready, Self::Starting, Self::Run, Self::Stopping, Self::Stopped, Self::Failed];
 
-    /// Its number.
+    /// The number of this state in protocol 0.
     pub const fn to_wire(self) -> u8 {
         self as u8
     }
 
-    /// The state of a number of protocol 0; a number that stands for nothing says nothing: unknown.
+    /// The state for a number of protocol 0. An unknown number gives the state `Unknown`.
     pub fn from_wire(number: u8) -> Self {
         Self::ALL.into_iter().find(|state| state.to_wire() == number).unwrap_or_default()
     }
 
-    /// The word for this state in `status`.
+    /// The name of this state in `status`.
     pub fn as_str(self) -> &'static str {
         self.into()
     }
@@ -119,15 +120,15 @@ impl State {
 pub enum ErrorCode {
     /// No such resource.
     NoEntry = 1,
-    /// The request lacks something or has a senseless value.
+    /// The request is incomplete or has an invalid value.
     Invalid = 2,
-    /// Out of memory (only an original sends it).
+    /// Out of memory. Only a legacy node sends this.
     NoMemory = 3,
-    /// The request is not known here.
+    /// The request type is not supported.
     NotImplemented = 4,
-    /// The request is not signed as it must be.
+    /// The request is not signed correctly.
     Authentication = 5,
-    /// Ours: the resource is paused.
+    /// The resource is paused. This code is an extension to protocol 0.
     Paused = 6,
 }
 

@@ -1,5 +1,5 @@
-//! The ways to other nodes that are lost while others of the same node work, as links report them: one list for all resources,
-//! because a network fails for all of them. Decides what is told of it, and when.
+//! Tracks network paths that have failed while other paths to the same peer work, as reported by the links. There is
+//! one list for all resources, because a network failure affects all of them. This module decides when to log a change.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::{String, ToString as _};
@@ -13,18 +13,18 @@ use crate::event::Event;
 use crate::time::Instant;
 use crate::wire::detail::LostWay;
 
-/// How one of several addresses of a node does.
+/// A link's report on one of several addresses of a peer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Report {
-    /// Which node, as it calls itself.
+    /// The name that the peer gives for itself.
     pub node: String,
     /// The address, as configured.
     pub address: String,
-    /// Why it is not reached there, though elsewhere; `None`: it is.
+    /// Why the peer is unreachable at this address although it is reachable at another; `None` if the path works.
     pub lost: Option<String>,
 }
 
-/// Those that are lost, by address.
+/// The failed paths, by address.
 #[derive(Debug, Default)]
 pub(crate) struct Ways(BTreeMap<String, Lost>);
 
@@ -33,12 +33,13 @@ struct Lost {
     node: String,
     since: Instant,
     why: String,
-    /// A network is back when it is for all of them.
+    /// The links that report the path as failed. It counts as restored only when none of them does.
     by: BTreeSet<LinkId>,
 }
 
 impl Lost {
-    /// Whether one of its reporters is still there. Looks no further than the first: a thousand report one after the other.
+    /// Whether a link that reported the failure still exists. Stops at the first one, because a thousand links may
+    /// report in a row.
     fn is_missed(&mut self, is_there: impl Fn(LinkId) -> bool) -> bool {
         while self.by.first().is_some_and(|by| !is_there(*by)) {
             self.by.pop_first();
@@ -48,7 +49,8 @@ impl Lost {
 }
 
 impl Ways {
-    /// Takes a report; what there is to tell, if that is new. `all`: the resources; `is_there`: whether there still is such a reporter.
+    /// Handles a report and returns an event if the state of the path has changed. `all` yields the resources;
+    /// `is_there` tests whether a link still exists.
     pub(crate) fn on_report<'a>(
         &mut self,
         now: Instant,
@@ -58,7 +60,7 @@ impl Ways {
     ) -> Option<Event> {
         let Report { node, address, lost } = report;
         self.0.retain(|_, lost| lost.is_missed(&is_there));
-        // A node calls itself by the whole name of its host, and the file perhaps by a part of it.
+        // A peer uses its full host name, while the configuration may use only the first part.
         let has_it = |settings: &&Resource| ways_of(settings).any(|way| way.text == address);
         let node = all.find(has_it)?.own_name(&node).to_string();
         match (self.0.get_mut(&address), lost) {
@@ -82,7 +84,7 @@ impl Ways {
         }
     }
 
-    /// Forgets those that no resource has any more.
+    /// Discards the paths whose address is no longer used by any resource.
     pub(crate) fn keep<'a>(&mut self, all: impl Iterator<Item = &'a Resource>) {
         if !self.0.is_empty() {
             let known: BTreeSet<&str> = all.flat_map(ways_of).map(|way| way.text.as_str()).collect();
@@ -90,7 +92,7 @@ impl Ways {
         }
     }
 
-    /// Those that concern a resource.
+    /// Returns the failed paths that affect a resource.
     pub(crate) fn of(&self, now: Instant, settings: &Resource, is_there: impl Fn(LinkId) -> bool) -> Vec<LostWay> {
         let lost = ways_of(settings).filter_map(|way| Some((way, self.0.get(&way.text)?)));
         let lost = lost.filter(|(_, lost)| lost.by.iter().any(|by| is_there(*by)));
@@ -104,12 +106,12 @@ impl Ways {
     }
 }
 
-/// The addresses of the other nodes.
+/// Returns the addresses of all peers of a resource.
 fn ways_of(settings: &Resource) -> impl Iterator<Item = &Address> {
     settings.addresses().flat_map(Address::ways)
 }
 
-/// In one sentence, for how long and why, and who may suffer from it.
+/// Describes a failed path in one sentence: for how long, why, and who may be affected.
 pub(crate) fn sentence(lost: &LostWay) -> String {
     let LostWay { node, address, lost_for, why } = lost;
     let seconds = lost_for.as_secs();
@@ -134,7 +136,7 @@ mod tests {
         }
     }
 
-    /// A report; only `there` are there.
+    /// Submits a report. Only the links in `there` exist.
     fn report(ways: &mut Ways, s: u64, by: LinkId, lost: Option<&str>, there: &[LinkId]) -> Option<String> {
         let report = Report { node: "b.example.org".into(), address: "10.0.0.2".into(), lost: lost.map(Into::into) };
         let now = Instant::from_nanos(0) + Duration::from_secs(s);

@@ -1,7 +1,8 @@
-//! Every file of the committed corpus of the fuzzer through the code of its target, without a fuzzer: what once was found stays mended on
-//! every machine that can run tests. Also where the seeds of the corpus come from: recorded traffic, and sequences written down here.
+//! Runs every file of the committed fuzz corpus through its target, without a fuzzer, so that past findings stay fixed
+//! on any machine that runs the tests. Also generates the corpus seeds from recorded traffic and from the sequences in
+//! this file.
 
-// For clippy: helpers of tests are tests.
+// Makes clippy treat the helper functions as test code.
 #![cfg(test)]
 
 #[path = "../../../fuzz/src/lib.rs"]
@@ -20,7 +21,8 @@ use hastmon_core::wire::nv::List;
 use hastmon_core::wire::peer::{Heard, Hello, Said, Welcome};
 use serde_json::Value as Json;
 
-/// Bytes in the whole corpus: it is for changes that a reader can check, not for all that a fuzzer ever kept.
+/// Size limit of the whole corpus. It must stay small enough to review, so it does not keep everything that a fuzzer
+/// found.
 const MAX_CORPUS_BYTES: usize = 200_000;
 
 fn fuzz_directory() -> PathBuf {
@@ -39,7 +41,7 @@ fn every_file_of_the_corpus_goes_through_its_target() {
         let files = files(target);
         assert!(!files.is_empty(), "{target}");
         for (name, bytes) in files {
-            // For the message of a panic: output is shown of tests that fail.
+            // Identifies the input if the target panics; output is shown only for failed tests.
             println!("{target}/{name}");
             run(&bytes);
         }
@@ -90,7 +92,7 @@ fn write_the_seeds() {
     }
 }
 
-/// What the name of a seed begins with; other files are what a fuzzer has found.
+/// The file name prefix of seeds. Other files were found by a fuzzer.
 const SEED: &str = "seed-";
 
 type Seeds = BTreeMap<&'static str, BTreeMap<String, Vec<u8>>>;
@@ -141,24 +143,24 @@ fn seeds() -> Seeds {
     seeds
 }
 
-/// The first byte of a sequence with the lease.
+/// The first byte of a lease-mode sequence.
 const WITH_LEASE: u8 = 0xfe;
 
 const RECORD: &str = "hastmon vote 1\nepoch 7\nhold_ms 40000\nholder node-a\nsha256 7d8f57d021a699c07bf645089c84993a\n";
 
-/// A worker with the lease: its role, no grant, a small number as its seed; then steps.
+/// Sequences for a worker in lease mode: its role, no grant, a small random seed, then steps.
 const LEASE_WORKER_SEQUENCES: &[(&str, &[&[u8]])] = &[
     ("lease-a-primary-that-wins", &[&[1, 0, 0, 1], WELCOMED, HEARD, &[11, 1, 0, 1, 9], HOOK_OK, HOOK_OK, &[2, 2]]),
     ("lease-a-forced-primary", &[&[1, 2, 0, 1], HOOK_OK, HOOK_OK, &[2, 2, 4, 0, 1], &[15, 0x55, 0]]),
     ("lease-a-secondary-that-stands", &[&[2, 0, 0, 1], WELCOMED, HEARD, &[13, 0], &[11, 1, 0, 1, 9], &[2, 2]]),
     ("lease-a-watchdog-that-complains", &[&[3, 0, 0, 1], WELCOMED, HEARD, &[2, 2, 2, 2], &[13, 4], &[2]]),
 ];
-/// The first connection is up, as that of `b`,
+/// Step: the first connection comes up, with `b` as the peer.
 const WELCOMED: &[u8] = &[6, 0, 1, 0];
-/// and answers, with a number at its limit.
+/// Step: the peer replies, with an extreme number.
 const HEARD: &[u8] = &[6, 0, 5, 0, 1, 2, 1, 0, 0, 0, 2, 0, 1, 9, 4];
 
-/// A main daemon with the lease: steps.
+/// Sequences for a daemon in lease mode.
 const LEASE_DAEMON_SEQUENCES: &[(&str, &[&[u8]])] = &[
     ("lease-a-vote", &[&[0, 1], FOUND, HELLO, ASKS, &[10, 1], ASKS, &[2, 2]]),
     ("lease-a-vote-that-is-not-recorded", &[&[0, 1], FOUND, HELLO, ASKS, &[10, 0], ASKS, &[10, 0]]),
@@ -166,15 +168,15 @@ const LEASE_DAEMON_SEQUENCES: &[(&str, &[&[u8]])] = &[
     ("lease-a-switchover", &[&[0, 1], FOUND, &[14, 0, 1, 0], GOES_WELL, GOES_WELL, &[14, 2, 1, 0], GOES_WELL]),
 ];
 const CALM_PRIMARY: &[&[u8]] = &[&[0, 1], FOUND, &[14, 0, 1, 0], GOES_WELL, GOES_WELL];
-/// For seven seconds.
+/// Step: run without faults for seven seconds.
 const GOES_WELL: &[u8] = &[8, 1, 7];
 const FOUND: &[u8] = &[10, 1];
-/// `b` connects, as primary,
+/// Step: `b` connects as primary.
 const HELLO: &[u8] = &[3, 1, 0, 1, 1, 100, 0, 0, 0, 0, 0];
-/// and asks for a vote of epoch 7.
+/// Step: the connected peer requests a vote for epoch 7.
 const ASKS: &[u8] = &[5, 0, 0, 1, 1, 1, 0, 7, 1, 200, 0, 1, 0, 1, 0];
 
-/// Each word that nodes say, with numbers at their limits.
+/// One of each peer message, with extreme numbers.
 #[expect(clippy::too_many_lines, reason = "a list")]
 fn words_of_nodes() -> Vec<(&'static str, List)> {
     let voters = Voters::new(["a", "b", "c"].map(String::from));
@@ -252,7 +254,8 @@ fn words_of_nodes() -> Vec<(&'static str, List)> {
     ]
 }
 
-/// Without a fuzzer, and always the same: enough to notice that a change has broken what the targets hold for true.
+/// Deterministic pseudo-random input, without a fuzzer. It is enough to notice when a change breaks the targets'
+/// invariants.
 #[test]
 fn chance_goes_through_the_targets_of_the_machines() {
     const RUNS: u64 = 100;
@@ -265,10 +268,10 @@ fn chance_goes_through_the_targets_of_the_machines() {
             random ^= random << 17;
             bytes.extend(random.to_le_bytes());
         }
-        // For the message of a panic.
+        // Identifies the run if the target panics.
         println!("run {run}");
         fuzz::worker(&bytes);
-        // A whole daemon takes longer.
+        // A whole daemon is slower, so it runs less often.
         let steps = &bytes[1..];
         match run % 25 {
             0 | 10 => fuzz::daemon(&bytes),
@@ -280,7 +283,7 @@ fn chance_goes_through_the_targets_of_the_machines() {
     }
 }
 
-/// Each parameter in each of its places, and each form of a value.
+/// A configuration that uses many parameters, scopes and value forms.
 const EVERYTHING: &str = r#"# A comment
 control uds:///var/run/hastmonctl  listen tcp6://[::1]:8458  timeout 1.5s  attempts 3
 heartbeat_interval 500ms complaint_count 3 complaint_interval 1m role_on_start init friends 192.0.2.3 tcp://[2001:db8::1]:80
@@ -371,7 +374,8 @@ fn has(message: &Json, name: &str) -> bool {
     array(&message["fields"]).iter().any(|field| field[1] == name)
 }
 
-/// What one side says on a recorded connection, with the limit and the pieces that the target asks for first.
+/// The bytes that one side sent on each recorded connection, prefixed with the limit and fragmentation bytes that the
+/// target reads first.
 fn streams() -> Vec<(String, Vec<u8>)> {
     let mut streams = Vec::new();
     for (at, connection) in array(&json("nokey")["network"]).iter().enumerate() {
@@ -394,7 +398,7 @@ fn streams() -> Vec<(String, Vec<u8>)> {
     streams
 }
 
-/// A step of the target `daemon` in which the remote says this.
+/// A step of the target `daemon` in which the remote sends this message.
 fn heard_by_daemon(body: &[u8]) -> Vec<u8> {
     let eighths = body.len().div_ceil(8);
     let mut bytes = vec![0, 3, u8::try_from(eighths).unwrap()];
@@ -408,8 +412,8 @@ fn heard_by_daemon(body: &[u8]) -> Vec<u8> {
 /// 16 random bytes.
 const RANDOM: &[u8] = b"0123456789abcdef";
 
-/// Sequences for the target `daemon`, as `fuzz/src/daemon.rs` reads them: whether there is a key, then steps. A step with a request has resource,
-/// kind, what belongs to the kind, how and by whom it is signed, who sends it, and random bytes.
+/// Sequences for the target `daemon`, as `fuzz/src/daemon.rs` reads them: whether there is a key, then steps. A request
+/// step has the resource, the kind, its arguments, how and by whom it is signed, the sender, and random bytes.
 const DAEMON_SEQUENCES: &[(&str, &[&[u8]])] = &[
     (
         "a-takeover",
@@ -492,11 +496,12 @@ const DAEMON_SEQUENCES: &[(&str, &[&[u8]])] = &[
 
 /// The friend complains about the first resource, without a signature.
 const COMPLAINT: &[u8] = &[4, 0, 4, 0, 0, 1];
-/// The remote makes the first step for the first resource, and the second one with the token that it got.
+/// Step: the remote begins the handshake for the first resource. `TOKEN` completes it with the token received.
 const HANDSHAKE: &[u8] = &[4, 0, 0, 1, 0, 0, 0];
 const TOKEN: &[u8] = &[4, 0, 2, 1, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0];
 
-/// Sequences for the target `worker`, as `fuzz/src/worker.rs` reads them: role, role before, remote that is replaced, then steps.
+/// Sequences for the target `worker`, as `fuzz/src/worker.rs` reads them: role, previous role, the remote being
+/// replaced, then steps.
 const WORKER_SEQUENCES: &[(&str, &[&[u8]])] = &[
     ("init", &[&[0, 2, 0], HOOK_OK]),
     (

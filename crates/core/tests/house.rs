@@ -1,6 +1,7 @@
-//! No file imports one that imports it, at whatever distance: each can be read with those alone that it names. A file and its folder are one house.
+//! Checks that there are no import cycles between files, so that each can be understood from those it imports. Imports
+//! between a module and its own submodules are ignored.
 
-// For clippy: helpers of tests are tests.
+// Makes clippy treat the helper functions as test code.
 #![cfg(test)]
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -9,7 +10,7 @@ use std::path::{Path, PathBuf};
 
 type Modules = BTreeMap<String, PathBuf>;
 
-/// The files of a crate, by the paths of their modules; those of tests are guests.
+/// Collects the files of a crate by module path, skipping test files.
 fn modules(root: &Path, at: &Path, found: &mut Modules) {
     for entry in fs::read_dir(at).unwrap().map(|entry| entry.unwrap().path()) {
         let name = entry.file_stem().unwrap().to_string_lossy().into_owned();
@@ -29,7 +30,7 @@ fn modules(root: &Path, at: &Path, found: &mut Modules) {
     }
 }
 
-/// What a path stands for that begins at `prefix` and goes on with `text`: `a::{b, c::d}` are two.
+/// Expands the path `prefix` + `text`: `a::{b, c::d}` gives two paths.
 fn paths(prefix: &str, text: &str, found: &mut BTreeSet<String>) {
     let end = text.find(|c: char| !(c.is_alphanumeric() || matches!(c, '_' | ':'))).unwrap_or(text.len());
     let (name, rest) = text.split_at(end);
@@ -55,7 +56,7 @@ fn paths(prefix: &str, text: &str, found: &mut BTreeSet<String>) {
     }
 }
 
-/// The files of the crate that a file names, but for those above and below it.
+/// The modules of the crate that a file refers to, except its ancestors and descendants.
 fn imports(module: &str, file: &Path, all: &Modules) -> BTreeSet<String> {
     let text = fs::read_to_string(file).unwrap();
     let text = text.split("#[cfg(test)]\nmod tests {").next().unwrap();
@@ -81,7 +82,7 @@ fn imports(module: &str, file: &Path, all: &Modules) -> BTreeSet<String> {
     named.iter().filter_map(file_of).filter(|file| !is_house(file, module) && !is_house(module, file)).collect()
 }
 
-/// A way from a file back to itself.
+/// Finds an import cycle, if there is one.
 fn circle(graph: &BTreeMap<String, BTreeSet<String>>) -> Option<Vec<String>> {
     let mut done = BTreeSet::new();
     for start in graph.keys() {

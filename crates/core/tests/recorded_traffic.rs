@@ -1,12 +1,12 @@
-//! The wire against the recorded traffic of original daemons: the arbiter of the bytes.
+//! Tests the wire format against traffic recorded from legacy daemons, which defines the correct bytes.
 //!
-//! Two properties of the recordings are allowed for, and no more:
-//! - The original does not clear its padding: names and values are followed by what happened to be in its memory.
-//!   Ours is zeros, so recorded bytes are compared with their padding zeroed, by a walker of its own (`zero_padding`)
-//!   that shares no code with the codec. All other bytes are compared as they are.
-//! - In the decoded fields, not in the bytes, the directory of the exec script was shortened (`decoded_as`).
+//! Only two differences from the recordings are allowed:
+//! - A legacy daemon does not clear its padding, so names and values are followed by arbitrary memory. Our padding is
+//!   zeros, so the recorded padding is zeroed before comparing, by `zero_padding`, which shares no code with the codec.
+//!   All other bytes are compared unchanged.
+//! - In the decoded fields, but not in the bytes, the directory of the exec script was shortened (`decoded_as`).
 
-// For clippy: helpers of tests are tests.
+// Makes clippy treat the helper functions as test code.
 #![cfg(test)]
 
 use std::net::SocketAddr;
@@ -21,7 +21,7 @@ use hastmon_core::wire::signature::{Algorithm, MAX_CLOCK_SKEW_S, Signature, Sign
 use proptest::prelude::*;
 use serde_json::{Value as Json, json};
 
-/// What a message is, by its place in the traffic.
+/// The type of a message, determined by its position in the traffic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
     ControlRequest,
@@ -33,7 +33,7 @@ enum Kind {
 }
 
 struct Recorded {
-    /// For a failing test: where to look.
+    /// The position in the recording, for failure messages.
     place: String,
     kind: Kind,
     bytes: Vec<u8>,
@@ -106,7 +106,7 @@ fn cluster(name: &str) -> Vec<Recorded> {
     messages
 }
 
-/// The requests that go wrong, each with its reply if there is one, by the recorded description.
+/// The recorded failing requests: description, request, and reply if there is one.
 fn errors() -> Vec<(String, Recorded, Option<Recorded>)> {
     let recording = json("errors");
     array(&recording["cases"])
@@ -136,7 +136,7 @@ fn all() -> Vec<Recorded> {
     CLUSTERS.into_iter().flat_map(cluster).chain(errors).collect()
 }
 
-/// A recorded message with zeros where the original sends what its memory holds.
+/// A recorded message with its uninitialized padding set to zero.
 fn zero_padding(message: &[u8]) -> Vec<u8> {
     let mut bytes = message.to_vec();
     let mut at = 5;
@@ -205,7 +205,7 @@ fn every_recorded_message_encodes_again_to_the_same_bytes() {
     }
 }
 
-/// The list again, by way of the type that belongs to its place; `None` for a request that makes no sense.
+/// Decodes a list as the type for `kind` and encodes it again; `None` for an invalid request.
 fn typed_again(kind: Kind, list: &List) -> Option<List> {
     let signature = Signature::decode(list);
     match kind {
@@ -301,7 +301,7 @@ fn every_recorded_signature_verifies_for_its_connection_secret_and_time_alone() 
     assert_eq!(seen, [14; Algorithm::ALL.len()]);
 }
 
-/// Everything that may ever be done with bytes from a peer.
+/// Runs every decoder on bytes from a peer.
 fn decode_as_anything(bytes: &[u8]) {
     let Some((header, body)) = bytes.split_first_chunk::<HEADER_SIZE>() else { return };
     let _ = Header::decode(*header, &[Version::V0], NETWORK_LIMIT);

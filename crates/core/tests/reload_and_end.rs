@@ -1,4 +1,4 @@
-//! What the main daemon decides when its configuration is read again and when it ends, in cases that take too long, or too much luck, with
+//! Tests of the daemon's decisions on reload and shutdown, for cases that are too slow or too timing-dependent with
 //! real processes.
 
 #![cfg(test)]
@@ -29,7 +29,7 @@ struct Lab {
 }
 
 impl Lab {
-    /// With one resource in a role, and what it did first.
+    /// A daemon with one resource in `role`, and its initial actions.
     fn new(role: &str) -> (Self, Vec<Action>) {
         let now = Instant::from_nanos(1_000_000_000);
         let (daemon, actions) = Daemon::new(now, *config(&format!("role_on_start {role}")), PeerProtocol::Legacy, 1);
@@ -40,7 +40,7 @@ impl Lab {
         self.daemon.handle(self.now, input)
     }
 
-    /// Lets the time pass until the daemon wants to be called; the actions of that call.
+    /// Advances the clock to the daemon's next deadline and returns the resulting actions.
     fn wait(&mut self) -> Vec<Action> {
         self.now = self.daemon.next_deadline().expect("it waits for something");
         self.handle(Input::Timer)
@@ -70,7 +70,7 @@ fn loads(actions: &[Action]) -> usize {
     actions.iter().filter(|action| matches!(action, Action::LoadConfig)).count()
 }
 
-/// Who was told what of a reload.
+/// The reload replies among `actions`, with their connection ids.
 fn told(actions: &[Action]) -> Vec<(u64, ReloadReply)> {
     let told = |action: &Action| match action {
         Action::Reply { conn, message, .. } => Some((conn.0, ReloadReply::decode(message).unwrap())),
@@ -117,7 +117,7 @@ fn who_waits_for_a_reload_is_told_that_the_daemon_stops() {
     assert_eq!(told(&lab.ask(3)), [(3, stopping)]);
 }
 
-/// Whether the last word of a worker was asked for: to end, and to leave nothing running.
+/// Whether the worker was asked to stop the resource and exit.
 fn leaves(actions: &[Action], worker: WorkerId) -> bool {
     let closes = |command: &Command| matches!(command, Command::Close(_));
     actions
@@ -133,7 +133,7 @@ fn a_worker_that_does_not_end_in_its_time_is_killed_and_another_one_stops_what_i
     assert!(leaves(&lab.handle(Input::Stop), stuck));
     let killed = lab.wait();
     assert!(killed.iter().any(|action| matches!(action, Action::KillWorker(id) if *id == stuck)), "{killed:?}");
-    // Three times stop and status, with a pause after each, two other hooks, each with its grace.
+    // Three rounds of `stop` and `status` with a pause, plus two other hooks. Each hook has a grace period.
     assert_eq!(lab.now.since(start), Duration::from_secs(3 * (10 + 10 + 8 + 1) + 2 * (30 + 4)));
     let died = lab.handle(Input::WorkerExited(stuck, WorkerExit::Signal(9)));
     assert!(!died.iter().any(|action| matches!(action, Action::Exit)), "the resource may still run");

@@ -1,11 +1,13 @@
-//! Floods a daemon on this host with malformed messages, and says what came of it and what became of the daemon's memory. For trying out
-//! what SECURITY.md promises; it talks to loopback addresses alone, and stops after a number of messages or a time.
+//! Floods a daemon on this host with malformed messages, and reports the outcomes and the daemon's memory use. It
+//! checks the claims of SECURITY.md. It connects only to loopback addresses, and stops after a number of messages or a
+//! time.
 //!
-//! `flood TARGET FROM MESSAGES SECONDS [PID]`: to the daemon on TARGET (127.x.y.z:PORT), from the address FROM; with PID, the memory of that
-//! process (PSS, as Linux tells it) before, at its highest, and after.
+//! `flood TARGET FROM MESSAGES SECONDS [PID]` sends to the daemon at TARGET (127.x.y.z:PORT) from the address FROM.
+//! With PID, it prints that process's memory (PSS) before, at its peak, and after.
 //!
-//! Each message goes over a connection of its own, because a daemon closes the one that brings it: recorded messages with some bytes
-//! changed, cut off or repeated; random bytes; frames of random content; sizes up to 4 GB; and frames full of the smallest pairs.
+//! Each message uses its own connection, because the daemon closes it. The messages are: recorded ones with bytes
+//! changed, cut off or repeated; random bytes; frames with random content; announced sizes of up to 4 GB; and frames
+//! full of the smallest pairs.
 
 use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
@@ -18,17 +20,18 @@ use std::time::Duration;
 use rustix::net::{AddressFamily, SocketFlags, SocketType, bind, connect, socket_with, sockopt};
 use rustix::time::{ClockId, clock_gettime};
 
-/// Connections at once: more than a daemon admits of one address (32, and 4 for each resource), so that its limits are met, too.
+/// The number of simultaneous connections. It exceeds a daemon's limit per address (32, plus 4 per resource), so that
+/// the limit is tested too.
 const THREADS: usize = 48;
 /// A daemon that neither answers nor closes a connection within this time is counted as silent.
 const PATIENCE: Duration = Duration::from_secs(10);
-/// A daemon waits for the rest of a message that is cut off. It has this time to read what there is, then the connection is reset.
+/// How long the daemon gets to read a truncated message before the connection is reset. It would wait for the rest.
 const CUT_OFF: Duration = Duration::from_millis(20);
-/// Version and size, before every message.
+/// The size of the frame header: version and size.
 const HEADER_SIZE: usize = 5;
 /// The largest message that a daemon reads, without its header.
 const LIMIT: usize = 64 << 10;
-/// How often the memory is looked at.
+/// The interval for sampling the memory.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
 const USAGE: &str = "usage: flood 127.x.y.z:PORT 127.x.y.z MESSAGES SECONDS [PID]";
@@ -55,7 +58,7 @@ fn parse(arguments: &[String]) -> Option<Plan> {
     on_this_host.then_some(Plan { target, from, messages: messages.parse().ok()?, seconds: seconds.parse().ok()?, pid })
 }
 
-/// xorshift64*: good enough to hit what nobody thought of, and the same every time.
+/// A deterministic xorshift64* generator, good enough for fuzzing.
 struct Random(u64);
 
 impl Random {
@@ -80,7 +83,7 @@ fn frame(size: usize, body: &[u8]) -> Vec<u8> {
     [&[0], size.as_slice(), body].concat()
 }
 
-/// A recorded message that something has happened to. Now and then what comes out is still sound: that is part of the flood.
+/// Mutates a recorded message. The result is sometimes still valid, which is intended.
 fn mutate(random: &mut Random, recorded: &[u8]) -> Vec<u8> {
     let mut message = recorded.to_vec();
     for _ in 0..=random.below(8) {
@@ -95,7 +98,7 @@ fn mutate(random: &mut Random, recorded: &[u8]) -> Vec<u8> {
     message
 }
 
-/// As many of the smallest pairs as fit, all with a name of their own: the most work that one message can make.
+/// A frame with as many minimal, uniquely named pairs as fit. This is the most work that one message can cause.
 fn smallest_pairs() -> Vec<u8> {
     let pairs = (0..LIMIT / 22).flat_map(|number| {
         let name = number.to_le_bytes();
@@ -130,10 +133,10 @@ fn message(random: &mut Random, recorded: &[Vec<u8>]) -> (&'static str, Vec<u8>)
     }
 }
 
-/// Sends one message on a connection of its own: what came of it.
+/// Sends one message on its own connection, and returns the outcome.
 fn send(plan: &Plan, message: &[u8]) -> io::Result<&'static str> {
     let socket = socket_with(AddressFamily::INET, SocketType::STREAM, SocketFlags::CLOEXEC, None)?;
-    // None lingers when it is closed: there are more messages than ports.
+    // Close without lingering, because there are more messages than ports.
     sockopt::set_socket_linger(&socket, Some(Duration::ZERO))?;
     bind(&socket, &SocketAddrV4::new(plan.from, 0))?;
     connect(&socket, &plan.target)?;
@@ -157,7 +160,7 @@ fn send(plan: &Plan, message: &[u8]) -> io::Result<&'static str> {
     })
 }
 
-/// Whether a daemon that has read all this waits for more.
+/// Whether the daemon would wait for more bytes after this message.
 fn lacks_a_part(message: &[u8]) -> bool {
     match message.split_first_chunk::<HEADER_SIZE>() {
         None => true,

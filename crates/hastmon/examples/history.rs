@@ -1,7 +1,7 @@
-//! How long it takes to read a large history back, and how much memory: writes COUNT events (a million) as a daemon does, and has hastmonctl
-//! show them. Build the programs first:
+//! Measures the time and memory needed to read a large history. Writes COUNT events (a million by default) as a daemon
+//! does, and has hastmonctl show them. Build the programs first:
 //!
-//!     cargo build --release -p hastmon && cargo run --release -p hastmon --example history [COUNT]
+//! `cargo build --release -p hastmon && cargo run --release -p hastmon --example history [COUNT]`
 
 use std::error::Error;
 use std::fs::{self, File};
@@ -16,7 +16,7 @@ use hastmon_core::hooks::{Exit, Hook, Outcome};
 use hastmon_core::types::Role;
 use serde::Serialize;
 
-/// As large as a segment is when the history may take a gigabyte.
+/// The segment size of a history that is limited to a gigabyte.
 const SEGMENT: usize = 1 << 20;
 const RUNS: usize = 5;
 
@@ -35,7 +35,7 @@ struct Record<'a> {
     text: String,
 }
 
-/// A mixture, such as a cluster that is not well brings forth.
+/// A mix of events, as an unhealthy cluster produces them.
 fn event(number: u64) -> Event {
     match number % 5 {
         0 => Event::ComplaintHeard { from: "w".to_string(), count: 4, threshold: 3, is_advisory: false, stays: None },
@@ -86,7 +86,8 @@ fn write(directory: &Path, count: u64) -> Result<(u64, u64), Box<dyn Error>> {
     Ok((bytes, segments))
 }
 
-/// Lines of output, the time on the clock and that of the processor, and the most memory in KiB.
+/// Runs `hastmonctl history`. Returns the number of output lines, the wall time, the CPU time and the peak memory in
+/// KiB.
 fn show(directory: &Path, arguments: &[&str]) -> Result<(usize, Duration, Duration, u64), Box<dyn Error>> {
     let programs = std::env::current_exe()?;
     let program = programs.ancestors().nth(2).ok_or("no directory")?.join("hastmonctl");
@@ -106,7 +107,7 @@ fn show(directory: &Path, arguments: &[&str]) -> Result<(usize, Duration, Durati
             most = most.max(line.trim().trim_end_matches(" kB").parse().unwrap_or(0));
         }
     }
-    // It has ended, and is still known as long as nobody has waited for it.
+    // The process has exited, but its statistics remain until it is reaped.
     let stat = fs::read_to_string(format!("/proc/{}/stat", child.id()))?;
     let fields = stat.rsplit_once(')').ok_or("no fields")?.1.split_whitespace();
     // User and system, in ticks of 10 ms.

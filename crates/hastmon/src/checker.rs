@@ -1,7 +1,7 @@
-//! The process that calls `status` for the calm resources of a node: one for all of them, which stays small and at its work. The main daemon says
-//! for which, in one packet for many, and hears how the calls ended. Decides nothing: a call that takes long is ended when the main daemon says so.
+//! The status runner: one small process that runs `status` for all resources in steady mode. The daemon sends requests
+//! in batches and receives the results. This process makes no decisions: it kills a slow run only when the daemon asks.
 //!
-//! When the main daemon is gone its calls are ended, and it ends: the workers are awake then.
+//! When the daemon is gone, the runner kills its running scripts and exits. The workers are awake by then.
 
 use std::collections::HashMap;
 use std::io;
@@ -23,44 +23,45 @@ use crate::os::{clock, log, title};
 use crate::script::output::Output;
 use crate::script::{exit_of, prepare, why_not_started};
 
-/// The title of this process, exactly, which nothing else has.
+/// The exact title of this process, which no other process has.
 pub const TITLE: &str = "hastmon status";
 
-/// Calls whose output is still open when they have ended, because something that they have left running holds it: a script that leaves something
-/// behind at every call would take all descriptors. What is beyond that has nobody who reads it, and its worker is woken.
+/// The maximum number of finished runs whose output is still held open by a leftover process. A script that leaves one
+/// at every run would otherwise use up all descriptors. Beyond this limit a run fails, which wakes its worker.
 const MAX_OPEN: usize = 16;
 
-/// Calls that are started before those are looked for that have ended.
+/// The number of runs started before finished ones are reaped.
 const AT_ONCE: usize = 16;
-/// After so many more are on their way, and so many ends are told together: to wake the main daemon costs more than what it does with them.
+/// While more requests are arriving, up to this many results are sent together. Waking the daemon costs more than
+/// handling them.
 const MAX_GATHERED: usize = 8 * AT_ONCE;
 
-/// After a call has begun or ended it looks so soon whether another one has ended: to be told of each by a signal costs more than what is then done.
+/// The first polling interval for finished runs. A signal for each would cost more than handling the result.
 const LOOK_FIRST: Duration = Duration::from_millis(2);
-/// While none ends it looks less and less often.
+/// The longest polling interval. The interval grows while no run finishes.
 const LOOK_LAST: Duration = Duration::from_millis(32);
-/// While calls are under way, and none ends, it says so often that it is alive: with an empty list.
+/// While runs are in progress and none finishes, an empty list is sent at this interval as a keepalive.
 const ALIVE_EVERY: Duration = Duration::from_secs(1);
 
-/// What the main daemon says: several in each packet.
+/// A request from the daemon. Each packet holds several.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum ToChecker {
-    /// Always the first.
+    /// Always the first request.
     Setup(Manner),
-    /// The name of this node, from now on.
+    /// Sets the name of this node.
     Node(String),
-    /// End a call.
+    /// Kills a run.
     End(u64),
-    /// This number stands for that probe from now on, or for none.
+    /// Registers a probe under this number, or removes it.
     Know(usize, Option<Arc<Probe>>),
-    /// Call `status`, by the probe of the second number.
+    /// Runs `status`. The fields are the run ID and the probe number.
     Call(u64, usize),
 }
 
-/// How a call has ended: its number, its exit, how many microseconds it took, and the last lines that it has printed.
+/// The result of a run: its ID, its exit, its duration in microseconds, and its last lines of output.
 pub(crate) type Ended = (u64, Exit, u64, Vec<String>);
 
-/// A call that runs.
+/// A run in progress.
 #[derive(Debug)]
 struct Running {
     id: u64,
@@ -73,13 +74,13 @@ struct Checker {
     node: String,
     probes: HashMap<usize, Arc<Probe>>,
     running: HashMap<Pid, Running>,
-    /// Several go in each packet.
+    /// Results that are not yet sent. Each packet holds several.
     ended: Vec<Ended>,
-    /// A copy of it goes with each output that is open after its call.
+    /// Cloned for each output that stays open after its run, to count them.
     open: Rc<()>,
 }
 
-/// Runs this process as a checker, to its end. The main daemon is at the other end of standard input.
+/// The main function of the status runner. The daemon is at the other end of standard input.
 pub fn main() -> ExitCode {
     title::set_short_name();
     let run = || {
@@ -92,17 +93,17 @@ pub fn main() -> ExitCode {
 async fn run() -> io::Result<()> {
     let mut checker = Checker::default();
     let outcome = serve(&mut checker).await;
-    // Whoever asks next calls the script itself.
+    // From now on the workers run the script themselves.
     checker.running.keys().for_each(|group| kill(*group));
     log::flush();
-    // The main daemon may go while it is being told something.
+    // The daemon may exit in the middle of a send.
     outcome.or_else(|error| match error.kind() {
         io::ErrorKind::BrokenPipe | io::ErrorKind::ConnectionReset => Ok(()),
         _ => Err(error),
     })
 }
 
-/// Does what it is told until the main daemon is gone.
+/// Serves requests until the daemon is gone.
 async fn serve(checker: &mut Checker) -> io::Result<()> {
     let channel = Channel::new(take_stdin()?)?;
     let (mut last_word, mut pause) = (clock::now(), LOOK_FIRST);
@@ -120,7 +121,7 @@ async fn serve(checker: &mut Checker) -> io::Result<()> {
             },
             () = tokio::time::sleep(pause), if was_busy => pause = (2 * pause).min(LOOK_LAST),
         }
-        // Most have ended by the time that the last one is started.
+        // Most runs have finished by the time the last one starts.
         checker.reap();
         if !was_busy {
             last_word = clock::now();
@@ -137,7 +138,7 @@ async fn serve(checker: &mut Checker) -> io::Result<()> {
     }
 }
 
-/// Tells how calls have ended, in as many packets as it takes.
+/// Sends the results, in as many packets as needed.
 async fn tell(channel: &Channel, ended: &[Ended]) -> io::Result<()> {
     match channel.send(&ended, &[]).await {
         Err(error) if error.kind() == io::ErrorKind::InvalidInput && ended.len() > 1 => {
@@ -149,7 +150,7 @@ async fn tell(channel: &Channel, ended: &[Ended]) -> io::Result<()> {
     }
 }
 
-/// Fails only when the group is gone, which is what was wanted.
+/// Kills a process group. This fails only if the group is already gone.
 fn kill(group: Pid) {
     let _ = kill_process_group(group, Signal::KILL);
 }
@@ -202,7 +203,7 @@ impl Checker {
             .stdin(Stdio::inherit())
             .stdout(writer.try_clone()?)
             .stderr(writer);
-        // It is waited for below, with all others.
+        // `reap` waits for this child together with all others.
         let child = command.into_std().spawn()?;
         let Some(pid) = Pid::from_raw(child.id().cast_signed()) else { return Err(io::ErrorKind::NotFound.into()) };
         let output = Output::new(reader.into(), &call.resource, Hook::Status);
@@ -210,7 +211,7 @@ impl Checker {
         Ok(())
     }
 
-    /// Takes note of those that have ended.
+    /// Collects the results of finished runs.
     fn reap(&mut self) {
         while let Ok(Some((pid, status))) = wait(WaitOptions::NOHANG) {
             let Some(Running { id, began, output }) = self.running.remove(&pid) else { continue };

@@ -1,5 +1,6 @@
-//! The command lines of both programs: what is typed becomes a typed value, or a text and an exit code. Never reads a file, never exits.
-//! The help texts are for someone who has been called at night: what it is, what is where, what to type, what the exit code means.
+//! Parses the command lines of both programs into typed values, or into a text and an exit code. Never reads a file and
+//! never exits. The help texts are written for an on-call administrator: purpose, file locations, commands and exit
+//! codes.
 
 use std::ffi::OsString;
 use std::io::{self, Write};
@@ -22,22 +23,22 @@ use values::members;
 pub use values::{Common, Drill, History, Member, Names, Setup, Shell};
 pub use words::{CtlArgs, CtlCommand};
 
-/// Where the pid of the daemon is written when `-P` does not say.
+/// The daemon's PID file when `-P` is not given.
 pub const DEFAULT_PIDFILE: &str = "/var/run/hastmon.pid";
 
-/// What ends a program before it has begun: help, version, or a wrong command line.
+/// A reason to exit before doing any work: help, the version, or a usage error.
 #[derive(Debug, PartialEq, Eq)]
 pub struct EarlyExit {
-    /// What to print. Ends with a newline.
+    /// The text to print. Ends with a newline.
     pub text: String,
-    /// 0 when it was asked for (the text goes to stdout), else 64 (to stderr).
+    /// 0 for requested output (printed to stdout), 64 for a usage error (printed to stderr).
     pub code: u8,
 }
 
 impl EarlyExit {
-    /// Prints the text where it belongs.
+    /// Prints the text to stdout or stderr and returns the exit code.
     pub fn report(&self) -> ExitCode {
-        // A reader who is gone wanted no more of it.
+        // Ignore write errors: the reader may have closed the pipe.
         let _ = match self.code {
             sysexits::OK => io::stdout().write_all(self.text.as_bytes()),
             _ => io::stderr().write_all(self.text.as_bytes()),
@@ -64,10 +65,10 @@ pub struct DaemonArgs {
     /// Stay in the foreground and log to stderr
     #[arg(short = 'F', long)]
     pub foreground: bool,
-    /// Directory of what must outlive the daemon
+    /// Directory for persistent state
     #[arg(short, long, value_name = "DIR")]
     pub statedir: Option<PathBuf>,
-    /// Speak with hastmon 0.3 as well, without a lease
+    /// Also accept hastmon 0.3 peers; no lease
     #[arg(long)]
     pub legacy_peers: bool,
     /// File for the process id
@@ -75,18 +76,18 @@ pub struct DaemonArgs {
     pub pidfile: PathBuf,
 }
 
-/// Reads the command line of `hastmon`; the first word is the program's name.
+/// Parses the command line of `hastmon`; the first word is the program's name.
 ///
 /// # Errors
-/// Help or the version is asked for, or the line is wrong.
+/// If help or the version is requested, or the command line is invalid.
 pub fn parse_daemon(words: impl IntoIterator<Item = OsString>) -> Result<DaemonArgs, EarlyExit> {
     Ok(DaemonArgs::try_parse_from(words)?)
 }
 
-/// Reads the command line of `hastmonctl`; the first word is the program's name.
+/// Parses the command line of `hastmonctl`; the first word is the program's name.
 ///
 /// # Errors
-/// Help or the version is asked for, or the line is wrong.
+/// If help or the version is requested, or the command line is invalid.
 pub fn parse_ctl(words: impl IntoIterator<Item = OsString>) -> Result<CtlArgs, EarlyExit> {
     let words: Vec<OsString> = words.into_iter().collect();
     let args = CtlArgs::try_parse_from(&words).map_err(|error| match meant(&error, &words) {
@@ -106,7 +107,7 @@ pub fn parse_ctl(words: impl IntoIterator<Item = OsString>) -> Result<CtlArgs, E
     Ok(args)
 }
 
-/// The commands for somebody who has typed `start`, `move` or the like, with the names behind that.
+/// For an unknown command such as `start` or `move`, suggests the equivalent commands with the given names filled in.
 fn meant(error: &clap::Error, words: &[OsString]) -> Option<String> {
     let Some(ContextValue::String(typed)) = error.get(ContextKind::InvalidSubcommand) else { return None };
     let (_, text) = MEANT.iter().find(|(known, _)| known.contains(&typed.as_str()))?;
@@ -118,7 +119,8 @@ fn meant(error: &clap::Error, words: &[OsString]) -> Option<String> {
     Some(format!("error: there is no command '{typed}'\n\n{text}\n\nFor more information, try '--help'.\n"))
 }
 
-/// Only a primary waits for a majority. Who overrides that names each resource.
+/// Validates `--force`. It applies only to the primary role, which alone waits for a majority, and it requires explicit
+/// resource names.
 fn check_role(role: Role, names: &[String], force: bool) -> Result<(), EarlyExit> {
     check_names(names)?;
     if force && role != Role::Primary {
@@ -134,7 +136,7 @@ fn wrong_usage(what: &str) -> EarlyExit {
     EarlyExit { text: format!("error: {what}\n\nUsage: {CTL_USAGE}\n"), code: sysexits::USAGE }
 }
 
-/// `all` beside names is refused: whoever types it means one or the other, and a role for all is not to be had by mistake.
+/// Rejects `all` together with names, so that nobody changes all resources by mistake.
 fn check_names(names: &[String]) -> Result<(), EarlyExit> {
     if names.iter().any(|name| name == ALL_RESOURCES) && names != [ALL_RESOURCES] {
         return Err(wrong_usage("either \"all\" or names of resources, not both"));

@@ -1,4 +1,4 @@
-//! Where the configuration comes from: the file and the node's name. Reads and checks; changes nothing.
+//! Locates and loads the configuration file, and determines this node's name. Changes nothing.
 
 use std::io;
 use std::os::unix::fs::PermissionsExt;
@@ -10,53 +10,54 @@ use crate::cli::Common;
 use crate::includes;
 use crate::os::{host, sysexits};
 
-/// Where the configuration is when `-c` does not say. The first that exists counts; without any, the last is the one that is missing.
+/// The default configuration paths when `-c` is not given. The first that exists is used; if none does, the last is
+/// reported as missing.
 #[cfg(not(target_os = "freebsd"))]
 const DEFAULTS: &[&str] = &["/usr/local/etc/hastmon.conf", "/etc/hastmon/hastmon.conf"];
 #[cfg(target_os = "freebsd")]
 const DEFAULTS: &[&str] = &["/usr/local/etc/hastmon.conf"];
 
-/// The file and the name of this node.
+/// The configuration path and the name of this node.
 #[derive(Clone, Debug)]
 pub(crate) struct Source {
     path: PathBuf,
-    /// Nobody has named it: when it is moved to another place where it is looked for, it is read there.
+    /// The path is a default. If the file is moved to another default path, it is read from there.
     is_usual: bool,
     node: NodeName,
 }
 
-/// Why there is no configuration.
+/// Why the configuration could not be loaded.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum LoadError {
-    /// There is none.
+    /// The file does not exist.
     #[error("Cannot read the configuration {}, because there is none: copy it from another node, or write the first one with hastmonctl setup", path.display())]
     Missing {
-        /// Which file.
+        /// The path of the file.
         path: PathBuf,
     },
     /// The file cannot be read.
     #[error("Cannot read the configuration {}: {source}", path.display())]
     Unreadable {
-        /// Which file.
+        /// The path of the file.
         path: PathBuf,
-        /// Why.
+        /// The underlying error.
         source: io::Error,
     },
-    /// The host's name cannot stand in the configuration.
+    /// The host name is not a valid node name.
     #[error("{0:?} cannot be the name of a node; name this one with -n")]
     Nameless(String),
-    /// The file has errors: all of them, with their places, ready to be read.
+    /// The file has errors. Holds all of them, formatted with their locations.
     #[error("{brief}")]
     Faulty {
         /// In one line, for the log.
         brief: String,
-        /// With source lines and carets, to be read as it is.
+        /// With source lines and carets, for printing unchanged.
         report: String,
     },
 }
 
 impl LoadError {
-    /// What the program exits with.
+    /// The exit code for this error.
     pub(crate) const fn exit_code(&self) -> u8 {
         match self {
             Self::Missing { .. } | Self::Unreadable { .. } => sysexits::NOINPUT,
@@ -66,10 +67,10 @@ impl LoadError {
 }
 
 impl Source {
-    /// The source that the command line names.
+    /// The source given on the command line, or the default.
     ///
     /// # Errors
-    /// The current directory is gone, so a relative path means nothing; or the host has no usable name.
+    /// If a relative path cannot be resolved because the current directory is gone, or if the node name is invalid.
     pub(crate) fn new(args: &Common) -> Result<Self, LoadError> {
         let name = args.node.clone().unwrap_or_else(host::host_name);
         let node = NodeName::new(&name).map_err(|_| LoadError::Nameless(name))?;
@@ -78,28 +79,28 @@ impl Source {
         Ok(Self { path, is_usual: args.config.is_none(), node })
     }
 
-    /// Reads the file and checks it as a whole. Warnings go to the log.
+    /// Loads and validates the configuration. Warnings are logged.
     ///
     /// # Errors
-    /// There is no usable configuration.
+    /// If the file cannot be read or has errors.
     pub(crate) fn load(&self) -> Result<Config, LoadError> {
         let (config, warnings) = self.read()?;
         warnings.iter().for_each(|warning| log::warn!("{warning}"));
         Ok(config)
     }
 
-    /// The same, with the warnings as lines.
+    /// Loads the configuration and returns its warnings, one line each.
     ///
     /// # Errors
-    /// There is no usable configuration.
+    /// If the file cannot be read or has errors.
     pub(crate) fn read(&self) -> Result<(Config, Vec<String>), LoadError> {
         self.read_as(&self.node)
     }
 
-    /// The same, as another node reads it.
+    /// Loads the configuration as `node` would, with its warnings.
     ///
     /// # Errors
-    /// There is no usable configuration.
+    /// If the file cannot be read or has errors.
     pub(crate) fn read_as(&self, node: &NodeName) -> Result<(Config, Vec<String>), LoadError> {
         let files = self.files()?;
         let outcome = config::load_files(&files, node);
@@ -113,18 +114,18 @@ impl Source {
         }
     }
 
-    /// Where in the files stands what runs the resources of this node.
+    /// The source locations of the parts and scripts on this node.
     ///
     /// # Errors
-    /// The file cannot be read.
+    /// If the file cannot be read.
     pub(crate) fn places(&self) -> Result<Places, LoadError> {
         Ok(Places::of(&self.files()?, &self.node))
     }
 
-    /// The text of the file, and of what it includes.
+    /// Reads the file and its includes.
     ///
     /// # Errors
-    /// The file cannot be read.
+    /// If the file cannot be read.
     pub(crate) fn files(&self) -> Result<Files, LoadError> {
         let path = if self.is_usual { usual_now(&self.path, DEFAULTS) } else { &self.path }.to_path_buf();
         includes::read(&path).map_err(|source| match source.kind() {
@@ -133,18 +134,18 @@ impl Source {
         })
     }
 
-    /// Where the daemon of this node may be asked, as far as a file with errors can be understood: the most likely place first.
+    /// The possible control sockets of this node's daemon, most likely first. Works even if the file has errors.
     ///
     /// # Errors
-    /// The file cannot be read.
+    /// If the file cannot be read.
     pub(crate) fn controls(&self) -> Result<Vec<String>, LoadError> {
         Ok(config::controls(&self.files()?, &self.node))
     }
 
-    /// Where the daemon of this node keeps its state, as far as a file with errors can be understood.
+    /// The state directory of this node. Works even if the file has errors.
     ///
     /// # Errors
-    /// The file cannot be read.
+    /// If the file cannot be read.
     pub(crate) fn statedir(&self) -> Result<String, LoadError> {
         Ok(config::statedir(&self.files()?, &self.node))
     }
@@ -159,7 +160,7 @@ impl Source {
         &self.path
     }
 
-    /// Says what in this configuration helps an attacker. For the daemon, at its start and when the file is read again.
+    /// Logs the security weaknesses of this configuration. The daemon calls it at startup and on reload.
     pub(crate) fn warn_of_weak_secrets(&self, config: &Config) {
         for (resource, warning) in self.weak_secrets(config) {
             match resource {
@@ -169,7 +170,8 @@ impl Source {
         }
     }
 
-    /// What in this configuration helps an attacker: of a resource, or of the whole.
+    /// Warnings about weak, missing or exposed secrets, each with its resource, or `None` if it concerns the whole
+    /// file.
     pub(crate) fn weak_secrets<'a>(&self, config: &'a Config) -> Vec<(Option<&'a str>, String)> {
         let mut found = Vec::new();
         let keys = || config.resources.iter().filter_map(|resource| Some((resource, resource.key.as_ref()?)));
@@ -205,7 +207,7 @@ impl Source {
     }
 }
 
-/// What a daemon for the same file and node has to be started with, as it is typed: nothing of what holds without it.
+/// The command-line options that start a daemon for the same file and node. Defaults are left out.
 pub(crate) fn options(given: &Common) -> String {
     let usual = || DEFAULTS.iter().find(|path| std::fs::symlink_metadata(path).is_ok());
     let path = given.config.as_ref().map(|path| std::path::absolute(path).unwrap_or_else(|_| path.clone()));
@@ -216,7 +218,7 @@ pub(crate) fn options(given: &Common) -> String {
     path.unwrap_or_default() + &node.unwrap_or_default()
 }
 
-/// A word for the shell.
+/// Quotes a word for the shell if necessary.
 pub(crate) fn quoted(word: &str) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "/._-+:@%,=".contains(c);
     if !word.is_empty() && word.chars().all(is_plain) {
@@ -226,7 +228,8 @@ pub(crate) fn quoted(word: &str) -> String {
     }
 }
 
-/// Daemon and control tool must read the same file, whichever of them there are. That one is not read is told: somebody may be changing it in vain.
+/// The first candidate that exists, so that the daemon and hastmonctl read the same file. Warns about a second one,
+/// because edits to it would have no effect.
 fn default_path(candidates: &[&str]) -> PathBuf {
     let mut found = candidates.iter().filter(|path| std::fs::symlink_metadata(path).is_ok());
     let first = found.next();
@@ -236,17 +239,17 @@ fn default_path(candidates: &[&str]) -> PathBuf {
     first.or(candidates.last()).map_or_else(PathBuf::new, PathBuf::from)
 }
 
-/// Where a file is by now that was found in one of the usual places.
+/// The current location of a file that was found at a default path and may have been moved to another.
 fn usual_now<'a>(path: &'a Path, candidates: &'a [&str]) -> &'a Path {
     let is_there = |path: &&Path| std::fs::symlink_metadata(path).is_ok();
     Some(path).into_iter().chain(candidates.iter().map(Path::new)).find(is_there).unwrap_or(path)
 }
 
-/// The bit of a file's mode that lets everybody read it.
+/// The mode bit for read access by others.
 const OTHERS_MAY_READ: u32 = 0o004;
-/// What stands for a secret in the example, in the manual and in the hints of errors.
+/// The placeholder secrets in the example, the manual and error hints.
 const PUBLISHED: [&[u8]; 3] = [b"put a long random text here", b"a long text", b"TEXT"];
-/// Bytes of a secret that cannot be guessed by trying: 16 random letters and digits are worth over 80 bits.
+/// The minimum length of a secret that resists brute force, in bytes: 16 random letters and digits give over 80 bits.
 const MIN_SECRET: usize = 16;
 
 #[cfg(test)]
@@ -275,7 +278,7 @@ mod tests {
         std::fs::write(new, "").unwrap();
         assert_eq!(default_path(&candidates), *new);
         assert_eq!(usual_now(old, &candidates), *new, "it was moved there");
-        // One that leads nowhere is a fault to be told, and no reason to run another file.
+        // A dangling symlink is an error to report, not a reason to use another file.
         std::os::unix::fs::symlink(directory.path().join("nowhere"), old).unwrap();
         assert_eq!(default_path(&candidates), *old);
         assert_eq!(usual_now(old, &candidates), *old);

@@ -1,4 +1,5 @@
-//! The socket at which a guardian without a daemon is found by the next one: beside its lock, for its own user alone. Connects, and decides nothing.
+//! The adoption socket, through which the next daemon finds a worker that has lost its daemon. It lies beside the
+//! worker's lock, and only the same user may connect.
 
 use std::fs::{self, File, Permissions};
 use std::io;
@@ -19,13 +20,13 @@ use crate::file_name::beside;
 use crate::ipc::{Channel, watched};
 use crate::os::file::open_own;
 
-/// One daemon calls at a time. Others may have died before they were heard.
+/// The listen backlog. Only one daemon connects at a time, but earlier ones may have died before they were accepted.
 const CALLERS_THAT_WAIT: i32 = 8;
-/// Without descriptors a caller stays in line: it is tried again after this time.
+/// The retry delay when `accept` fails for lack of descriptors. The connection stays queued.
 const RETRY: Duration = Duration::from_millis(10);
 const FLAGS: SocketFlags = SocketFlags::CLOEXEC.union(SocketFlags::NONBLOCK);
 
-/// The end of the guardian. Its file goes with it.
+/// The worker's listening end. Dropping it removes its file.
 #[derive(Debug)]
 pub(crate) struct Door {
     socket: AsyncFd<OwnedFd>,
@@ -33,7 +34,7 @@ pub(crate) struct Door {
 }
 
 impl Door {
-    /// To be called, and dropped, while the lock is held.
+    /// Creates the socket. Call this, and drop the result, while the lock is held.
     pub(crate) fn open(lock: &Path) -> io::Result<Self> {
         remove(lock);
         let (socket, path) = (new_socket()?, path_beside(lock));
@@ -46,14 +47,14 @@ impl Door {
             })?,
         }
         if !has_mode {
-            // FreeBSD before 14.3. Nobody is heard before it listens.
+            // Needed on FreeBSD before 14.3. There is no race, because connections are refused until `listen`.
             fs::set_permissions(&path, Permissions::from_mode(0o600))?;
         }
         listen(&socket, CALLERS_THAT_WAIT)?;
         Ok(Self { socket: watched(socket, Interest::READABLE)?, lock: lock.to_owned() })
     }
 
-    /// The next caller. Cancelling it loses none.
+    /// Accepts the next connection. Cancel safe.
     pub(crate) async fn accept(&self) -> Channel {
         loop {
             let accepted = self.socket.async_io(Interest::READABLE, |socket| Ok(accept_with(socket, FLAGS)?)).await;
@@ -71,7 +72,7 @@ impl Drop for Door {
     }
 }
 
-/// Calls the guardian that holds this lock, and never waits. Gives its pid as well, where the system tells that.
+/// Connects to the worker that holds `lock`, without blocking. Also returns its pid, if the system reports it.
 pub(crate) fn call(lock: &Path) -> io::Result<(Channel, Option<i32>)> {
     let (socket, path) = (new_socket()?, path_beside(lock));
     let call_at = |path: &Path| io::Result::Ok(connect(&socket, &SocketAddrUnix::new(path)?)?);
@@ -88,7 +89,7 @@ pub(crate) fn call(lock: &Path) -> io::Result<(Channel, Option<i32>)> {
 
 /// Removes the socket of a lock that no other process holds.
 pub(crate) fn remove(lock: &Path) {
-    // As a rule there is none.
+    // Usually there is no such file.
     let _ = fs::remove_file(path_beside(lock));
 }
 
@@ -100,7 +101,7 @@ fn new_socket() -> io::Result<OwnedFd> {
     Ok(socket_with(AddressFamily::UNIX, SocketType::SEQPACKET, FLAGS, None)?)
 }
 
-/// The address of a socket has room for a hundred bytes. Lends `work` a shorter name in the directory of `path`.
+/// Passes `work` a shorter name in the directory of `path`. A socket address is limited to about a hundred bytes.
 fn by_short_name(path: &Path, work: impl FnOnce(&Path) -> io::Result<()>) -> io::Result<()> {
     let parent = path.parent().ok_or(io::ErrorKind::InvalidInput)?;
     let directory = File::open(parent)?;
@@ -117,9 +118,10 @@ fn name_of(file: &File) -> PathBuf {
     format!("/proc/self/fd/{}", file.as_raw_fd()).into()
 }
 
-/// Each side tells the other what to run as root, and the directory may be everybody's.
+/// Checks that the other side is the same user. Each side tells the other what to run as root, and the directory may be
+/// world-writable.
 fn trusted(socket: OwnedFd) -> io::Result<(Channel, Option<i32>)> {
-    // The runtime knows how each system is asked.
+    // Use the runtime, which knows how to get the credentials on each system.
     let socket = UnixStream::from_std(socket.into())?;
     let peer = socket.peer_cred()?;
     if peer.uid() != rustix::process::geteuid().as_raw() {
@@ -140,7 +142,7 @@ mod tests {
             assert!(call(&lock).is_err());
             let door = Door::open(&lock).unwrap();
             assert_eq!(fs::metadata(path_beside(&lock)).unwrap().permissions().mode() & 0o777, 0o600);
-            // The caller is gone before it is heard.
+            // The client disconnects before it is accepted.
             call(&lock).unwrap().0.try_send(&7).unwrap();
             assert_eq!(door.accept().await.receive::<u8>().await.unwrap().unwrap().0, 7);
             drop(door);

@@ -1,8 +1,9 @@
-//! The process that feeds the timer of the hardware which resets this host (`hardware_watchdog`). It needs nobody: it goes on when the main daemon
-//! is gone, and goes by what the workers promise ([`hastmon_core::hardware_watchdog`]). Whoever kills it has the host reset, unless another one takes its place.
+//! The process that feeds the hardware watchdog (`hardware_watchdog`). It keeps running without the daemon, and acts on
+//! the workers' stop promises ([`hastmon_core::hardware_watchdog`]). Killing it resets the host, unless another feeder
+//! takes over.
 //!
-//! It hears the workers at a socket beside the pidfile. The next one takes socket and device over. If the device cannot be stopped (`nowayout`),
-//! the feeder stays after hastmon has stopped.
+//! It receives the promises on a socket beside the pidfile. The next feeder takes over both socket and device. If the
+//! device cannot be stopped (`nowayout`), the feeder stays after hastmon has stopped.
 
 use std::fs::{self, File, Permissions};
 use std::io::{self, Write as _};
@@ -24,34 +25,36 @@ use crate::ipc::{BlockingChannel, end, take_stdin};
 use crate::os::watchdog::{self, Timeout};
 use crate::os::{clock, log, realtime, title};
 
-/// The title of this process, exactly, which nothing else has.
+/// The exact title of this process, which no other process has.
 pub const TITLE: &str = "hastmon hardware watchdog";
 
-/// It is fed so often within its limit.
+/// How many times the device is fed within its timeout.
 const FED_WITHIN_LIMIT: u32 = 4;
 /// Watchdogs count in seconds, so a device with an unknown timeout waits at least this long.
 const SHORTEST_LIMIT: Duration = Duration::from_secs(1);
 /// The timeout of a device that cannot be stopped, once it guards nothing. A shutdown kills the feeder, and has this long to finish.
 const UNGUARDED_LIMIT: Duration = Duration::from_secs(60);
-/// It is told that the host will be reset when this part of the limit is left.
+/// The reset warning is logged when the remaining time is the timeout divided by this value.
 const WARNED_WITHIN: u32 = 4;
-/// The one before gives the device away at once; for longer than this somebody else has it.
+/// How long to wait for a busy device. The previous feeder releases it at once, so after this time another program has
+/// it.
 const HANDED_OVER_WITHIN: Duration = Duration::from_secs(2);
-/// It is tried so often meanwhile.
+/// The retry interval while the device is busy.
 const TRY_EVERY: Duration = Duration::from_millis(10);
-/// More than a promise takes with the longest name.
+/// The receive buffer size, larger than a promise with the longest resource name.
 const MAX_WORD: usize = 4096;
-/// Closed without this letter, the device resets the host: what a crash should do, and an end in order should not.
+/// The magic close character. A device closed without it resets the host, which is right after a crash but not after an
+/// orderly exit.
 const GOODBYE: &[u8] = b"V";
 
-/// What the main daemon says, once: all that it needs to begin.
+/// The single message from the daemon, with all that the feeder needs to start.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Setup {
-    /// What is fed.
+    /// The watchdog device.
     pub(crate) device: PathBuf,
-    /// How long it shall wait for that.
+    /// The timeout to set on the device.
     pub(crate) limit: Duration,
-    /// Where the workers are heard.
+    /// The socket on which the workers' promises arrive.
     pub(crate) socket: PathBuf,
     /// Log to standard error instead of syslog.
     pub(crate) foreground: bool,
@@ -59,33 +62,33 @@ pub(crate) struct Setup {
     pub(crate) verbosity: u8,
 }
 
-/// What it says once: after how long without food the host is reset, or why it is not.
+/// The feeder's single reply: the effective watchdog timeout, or why the host is not guarded.
 pub(crate) type Armed = Result<Duration, String>;
 
-/// What it hears at its socket.
+/// A message on the feeder's socket.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Word {
-    /// Of a worker.
+    /// A stop promise from a worker.
     Promise(Promise),
-    /// Of the next one: the device is wanted, and stays armed.
+    /// From the next feeder: release the device, but leave it armed.
     HandOver,
-    /// Of a main daemon that wants none.
+    /// From a daemon that has no hardware watchdog configured.
     Disarm,
 }
 
-/// Where the workers of a daemon find it.
+/// The path of the feeder's socket for a daemon with this pidfile.
 pub(crate) fn socket_beside(pidfile: &Path) -> PathBuf {
     beside(pidfile, "watchdog")
 }
 
-/// Says something to the feeder that listens there, if there is one. It is never waited for.
+/// Sends a message to the feeder at `socket`, without blocking.
 pub(crate) fn say(socket: &Path, word: &Word) -> io::Result<()> {
     let ours = UnixDatagram::unbound()?;
     ours.set_nonblocking(true)?;
     ours.send_to(&serde_json::to_vec(word)?, socket).map(drop)
 }
 
-/// Runs this process as a feeder, to its end.
+/// The main function of the feeder process.
 pub fn main() -> ExitCode {
     title::set_short_name();
     let outcome = take_stdin().map(BlockingChannel::new).and_then(|daemon| serve(&daemon));
@@ -96,7 +99,7 @@ fn serve(daemon: &BlockingChannel) -> io::Result<()> {
     let Some((setup, _)) = daemon.receive::<Setup>()? else { return Ok(()) };
     log::init(setup.verbosity);
     log::to_place_of_loop(setup.foreground)?;
-    // It must not be the one that comes too late on a busy machine. Without what is not permitted it goes on.
+    // The feeder must not be late on a busy host. It continues without realtime priority if that is not permitted.
     if let Err(why) = realtime::begin() {
         ::log::debug!("{why}");
     }
@@ -115,7 +118,7 @@ fn serve(daemon: &BlockingChannel) -> io::Result<()> {
     if watchdog::has_nowayout(&setup.device) {
         return feed_until_replaced(table, &setup);
     }
-    // One that stays does no harm: the next one takes its place.
+    // A leftover socket is harmless, because the next feeder replaces it.
     let _ = fs::remove_file(&setup.socket);
     table.device.disarm()
 }
@@ -141,7 +144,7 @@ fn feed_until_replaced(table: Table, setup: &Setup) -> io::Result<()> {
     }
 }
 
-/// Takes the place of the one before, whose device this one is given.
+/// Binds the socket, after asking the previous feeder to hand over its device.
 fn listen(path: &Path) -> io::Result<UnixDatagram> {
     if say(path, &Word::HandOver).is_ok() {
         ::log::debug!("taking the hardware watchdog over");
@@ -156,7 +159,7 @@ fn listen(path: &Path) -> io::Result<UnixDatagram> {
 
 struct Device {
     file: File,
-    /// So long after it was fed last it resets the host.
+    /// The device resets the host this long after it was last fed.
     limit: Duration,
     /// The time between two feedings.
     pause: Duration,
@@ -187,10 +190,10 @@ impl Device {
         Self { file, limit, pause: limit / FED_WITHIN_LIMIT, armed: Ok(limit) }
     }
 
-    /// From here on it is armed.
+    /// Opens the device, which arms it.
     fn open(setup: &Setup) -> io::Result<Self> {
         let path = &setup.device;
-        // Written by somebody when there was no driver, as `echo >/dev/watchdog` does.
+        // A regular file is created if something writes to the path without a driver, as `echo >/dev/watchdog` does.
         if path.starts_with("/dev") && path.is_file() {
             let why = "is an ordinary file, and no device: remove it, and load the driver of the hardware";
             return Err(io::Error::other(format!("{} {why}", path.display())));
@@ -198,7 +201,7 @@ impl Device {
         let began = clock::now();
         let mut may_retry = true;
         loop {
-            // The time limit can be set through the device alone, which nobody else may have open meanwhile.
+            // The timeout can be set only through the device, which no other process may have open meanwhile.
             let timeout = watchdog::set_timeout(path, setup.limit);
             match File::options().append(true).open(path) {
                 // The previous feeder may have closed the device only after that attempt.
@@ -237,7 +240,7 @@ impl Device {
     }
 }
 
-/// Waits until one of these has something, or for so long; says which have.
+/// Waits until a source is readable or the time is over. Returns which sources are ready.
 fn wait(sources: &[BorrowedFd<'_>], longest: Duration) -> io::Result<Vec<bool>> {
     let mut sources: Vec<PollFd<'_>> = sources.iter().map(|source| PollFd::new(source, PollFlags::IN)).collect();
     let longest = Timespec::try_from(longest).map_err(io::Error::other)?;
@@ -253,19 +256,19 @@ struct Table {
     feeder: Feeder,
     /// When the device was fed last.
     fed: Instant,
-    /// It was told that this is long ago.
+    /// The reset warning has been logged.
     has_warned: bool,
 }
 
 impl Table {
-    /// Feeds the device for as long as it may; comes back when that is over.
+    /// Feeds the device as long as the promises allow. Returns when the watchdog is no longer needed.
     fn feed(&mut self, daemon: &BlockingChannel) -> io::Result<()> {
         let pause = self.device.pause;
         let mut has_daemon = true;
         loop {
             let sources = [self.socket.as_fd(), daemon.as_fd()];
             let heard = wait(if has_daemon { &sources } else { &sources[..1] }, pause)?;
-            // It says nothing more.
+            // The daemon sends nothing more, so a readable channel means that it is gone.
             has_daemon &= heard.get(1) != Some(&true);
             if self.listen() || (!has_daemon && self.feeder.is_idle()) {
                 return Ok(());
@@ -274,16 +277,16 @@ impl Table {
         }
     }
 
-    /// Takes what was promised; says whether the host is to be reset no more.
+    /// Reads the pending messages. Returns `true` if the watchdog must be disarmed.
     fn listen(&mut self) -> bool {
         let mut room = [0; MAX_WORD];
         while let Ok(length) = self.socket.recv(&mut room) {
-            // One of a later version may say more than is understood here.
+            // A later version may send messages that this one does not understand.
             match serde_json::from_slice(room.get(..length).unwrap_or_default()) {
                 Ok(Word::Promise(promise)) => self.feeder.hear(promise),
                 Ok(Word::Disarm) => return true,
                 Ok(Word::HandOver) => {
-                    // Closed like this it stays armed.
+                    // Exiting without the magic character leaves the device armed.
                     log::flush();
                     std::process::exit(0);
                 }
@@ -293,7 +296,8 @@ impl Table {
         false
     }
 
-    /// Between two renewals there may be a time at which it is not fed: that is no reason to say anything.
+    /// Feeds the device unless a promise forbids it. A short gap between two renewals is normal, so it is logged only
+    /// shortly before the reset.
     fn look(&mut self, now: Instant) -> io::Result<()> {
         let Some(resource) = self.feeder.starves_for(now) else {
             (self.fed, self.has_warned) = (now, false);
@@ -320,7 +324,7 @@ mod tests {
 
     #[test]
     fn a_word_with_the_longest_name_has_room() {
-        // Escaped it is six times as long.
+        // JSON escaping makes this name six times as long.
         let resource = "\u{1}".repeat(255);
         let guarded = Some(Guarded { until: Instant::from_nanos(u64::MAX), renewed_before: Duration::MAX });
         let word = Word::Promise(Promise { resource, worker: u32::MAX, guarded });

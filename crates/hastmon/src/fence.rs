@@ -1,4 +1,4 @@
-//! A call of the fence script, by the main daemon for another node or by a worker for its own. Decides nothing; it ends in time.
+//! Runs the fence script with a timeout, either in the daemon for another node or in a worker for its own node.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -15,7 +15,7 @@ use crate::os::thread;
 use crate::resolver::Resolver;
 use crate::script::{errand, locale, why_not_started};
 
-/// The call of `path` for a node, in a process group of its own that outlives who has started it.
+/// The command that runs `path` for `node`. It gets its own process group, so that it outlives its parent.
 pub(crate) fn command(path: &str, resource: &Resource, me: &str, node: &str) -> Command {
     let mut command = Command::new(path);
     command
@@ -30,23 +30,24 @@ pub(crate) fn command(path: &str, resource: &Resource, me: &str, node: &str) -> 
     command
 }
 
-/// Addresses of nobody, beyond every network of a host. Nothing is sent there.
+/// Documentation addresses outside all of a host's networks, used to find the default route. Nothing is sent to them.
 const FAR: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 0, 2, 1));
 const FAR6: IpAddr = IpAddr::V6(Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1));
 
-/// Why this host is the one that is cut off, and not the other one: its own interface has no link, on each way to that node and on that to the clients.
-/// Whoever is missed then may be well, and can go on. The clients' way counts, too: a cable from host to host has no link when the other one is off.
+/// Why this host, and not the peer, is cut off: its own interface has no link on every path to the peer and on the path
+/// to the clients. The peer may then be healthy and able to continue. The clients' path counts too, because a direct
+/// cable has no link when the peer is off.
 pub(crate) async fn why_cut_off(ways: &[Address], resolver: &Resolver) -> Option<String> {
     let mut ips = Vec::new();
     for way in ways {
         match &way.host {
             Host::Ip(ip) => ips.push(*ip),
-            // There is no name service behind a cable that is out.
+            // Use only cached names, because no name service is reachable with the cable unplugged.
             Host::Name(name) if resolver.knows(name) => ips.extend(resolver.lookup(name).await.ok()?),
             Host::Name(_) => return None,
         }
     }
-    // A host without a way out is reached in its own networks.
+    // A host without a route is reached only in its own networks.
     let trouble = |ip: IpAddr| source_to(ip).map_or_else(|_| address::trouble_of_all(ip), address::trouble_of);
     let look = move || {
         let far = if ips.first()?.is_ipv4() { FAR } else { FAR6 };
@@ -55,7 +56,7 @@ pub(crate) async fn why_cut_off(ways: &[Address], resolver: &Resolver) -> Option
     thread::run("interfaces", look).await.ok()?
 }
 
-/// Waits for its end, for as long as it may take: how it ended, and what it said on standard error. `stop`: it is to go on no longer.
+/// Waits for the script, at most for `fence_timeout`. Returns its exit and its standard error output. `stop` aborts it.
 pub(crate) async fn end(
     path: &str,
     resource: &Resource,

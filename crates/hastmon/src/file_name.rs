@@ -1,21 +1,22 @@
-//! The names of files that belong to a resource or to a daemon. Decides nothing else.
+//! The names of the files that belong to a resource or to a daemon.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use sha2::{Digest, Sha256};
 
-/// Bytes in a name from here, at most: with what else belongs to the file's name it stays below the 255 bytes that one may have.
+/// The maximum length of an encoded name, in bytes. With its prefix and suffix, the file name stays below the limit of
+/// 255 bytes.
 const MAX_LEN: usize = 200;
-/// Bytes of the SHA256 that stands for a longer name.
+/// The number of SHA-256 bytes that replace a longer name.
 const HASH_SIZE: usize = 16;
 
-/// What cannot stand in a file's name is written as its code. Different resources have different names, with every version of hastmon the
-/// same. A `~` is never in it.
+/// Encodes a resource name for use in a file name, escaping unsafe bytes. The result is unique, is the same in every
+/// version of hastmon, and never contains `~`.
 pub(crate) fn file_name(resource: &str) -> String {
-    // When each byte is written as its code.
+    // Assume the worst case, in which every byte is escaped.
     if resource.len() * 3 > MAX_LEN {
-        // No code begins with %, so that no name which is written out is the same.
+        // No escape starts with `%%`, so a hash cannot collide with an encoded name.
         return Sha256::digest(resource).iter().take(HASH_SIZE).fold("%%".to_string(), |name, byte| name + &hex(*byte));
     }
     resource.bytes().fold(String::new(), |name, byte| match byte {
@@ -30,10 +31,10 @@ fn hex(byte: u8) -> String {
     format!("{byte:02x}")
 }
 
-/// A file that belongs to a pidfile or to the lock of a worker, and lies beside it.
+/// The path of a file that belongs to a pidfile or a worker's lock, and lies beside it.
 pub(crate) fn beside(lock: &Path, what: &str) -> PathBuf {
     let mut path = lock.as_os_str().to_os_string();
-    // No lock has such a name: in the name of a resource the character is written as its code.
+    // No lock has such a name, because `~` is escaped in resource names.
     path.push("~");
     path.push(what);
     path.into()
@@ -44,7 +45,7 @@ pub(crate) fn owner_of(path: &Path) -> Option<PathBuf> {
     Some(path.with_file_name(path.file_name()?.to_str()?.rsplit_once('~')?.0))
 }
 
-/// Beside the pidfile, named after it and the resource.
+/// The path of a worker's lock: beside the pidfile, and named after it and the resource.
 pub(crate) fn lock_path(pidfile: &Path, resource: &str) -> PathBuf {
     let mut name = pidfile.as_os_str().to_os_string();
     name.push(".");
@@ -52,7 +53,7 @@ pub(crate) fn lock_path(pidfile: &Path, resource: &str) -> PathBuf {
     name.into()
 }
 
-/// The locks of all workers that were started for this pidfile and have left a file of some kind, whatever their resources.
+/// The locks of all workers that were started for this pidfile and have left any file, for any resource.
 pub(crate) fn locks_beside(pidfile: &Path) -> BTreeSet<PathBuf> {
     let start = lock_path(pidfile, "").into_os_string();
     let files = pidfile.parent().and_then(|directory| std::fs::read_dir(directory).ok()).into_iter().flatten();

@@ -1,8 +1,9 @@
-//! The process that the workers of a node come from: it starts once, and forks them. So they share what a program has in memory when it has
-//! started, which is a good part of what a worker takes. It does what the main daemon asks, one thing after the other, and decides nothing.
+//! The fork server: it starts once and forks all workers of a node. The workers thus share the memory of a freshly
+//! started program, which is a large part of what each needs. It serves the daemon's requests one at a time.
 //!
-//! It has one thread at a fork, and a worker has nothing from it but what `guardian::prepare` leaves. When the main daemon is gone it
-//! ends. Where no service manager does so, it starts a daemon that has died once more before. It kills a daemon that hangs (`daemon/pulse.rs`).
+//! It has one thread when it forks, and a worker inherits only what `guardian::prepare` sets up. It exits when the
+//! daemon is gone, but first restarts a dead daemon unless a service manager does. It kills a daemon that hangs
+//! (`daemon/keepalive.rs`).
 
 use std::ffi::OsString;
 use std::io;
@@ -26,46 +27,47 @@ use crate::os::title::{self, Title};
 use crate::os::{background, clock, log, sysexits};
 use crate::script::exit_of;
 
-/// The title of this process, exactly, which nothing else has.
+/// The exact title of this process, which no other process has.
 pub const TITLE: &str = "hastmon workers";
 
-/// A daemon that is so late with its sign of life is killed.
+/// A daemon whose keepalive is this late is killed.
 pub(crate) const LONGEST_SILENCE: Duration = Duration::from_secs(1);
-/// That time is waited in so many steps, and not read from the clock: a time in which this process has stood still too counts as one step.
+/// The timeout is waited in this many steps instead of being read from the clock. A period in which this process was
+/// stalled too then counts as one step.
 const SILENCE_STEPS: u32 = 10;
 
-/// What the main daemon asks. Each question is answered before the next one.
+/// A request from the daemon. Each is answered before the next one is read.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum ToForker {
-    /// Start a worker with this title; its end of the channel to the main daemon comes with this packet.
-    /// Answer: [`Started`].
+    /// Starts a worker with this title. The packet carries the worker's end of its channel. The reply is [`Started`].
     Start(String),
-    /// How has this worker ended? One that has is forgotten with the answer, and its number may be another's from then on.
-    /// Answer: [`Ended`].
+    /// Queries the exit status of a worker. An exited worker is reaped, and its pid may then be reused. The reply is
+    /// [`Ended`].
     HowEnded(i32),
-    /// A sign of life, and when the next one is due. There is no answer.
+    /// A keepalive, with the time at which the next one is due. There is no reply.
     Alive(Option<Instant>),
-    /// The main daemon ends in order. There is no answer.
+    /// The daemon exits in order. There is no reply.
     Farewell,
 }
 
-/// The number of a worker's process, or why there is none.
+/// The pid of the new worker, or why it could not be started.
 pub(crate) type Started = Result<i32, String>;
 
-/// How a worker has ended; `None` while it lives.
+/// The exit status of a worker; `None` while it is running.
 pub(crate) type Ended = Option<Exit>;
 
-/// Runs this process as a forker, to its end; in each child as a worker, to its end. The main daemon is at the other end of standard input.
+/// The main function of the fork server, and in each child that of a worker. The daemon is at the other end of standard
+/// input.
 pub fn main() -> ExitCode {
     title::set_short_name();
-    // The pidfile comes first, the room for the title last.
+    // The first argument is the pidfile, and the last is padding for the process title.
     let pidfile = PathBuf::from(std::env::args_os().nth(1).unwrap_or_default());
     let mut again: Vec<OsString> = std::env::args_os().skip(2).collect();
     again.pop();
     let began = clock::now();
     match serve() {
         Ok(End::Worker(channel)) => guardian::main(channel),
-        // Whoever has started it says so in the log.
+        // Whatever started the daemon logs its death.
         Ok(End::DaemonDied) if again.is_empty() => {
             guardian::alone::note(&pidfile, &Event::DaemonDied);
             ExitCode::SUCCESS
@@ -79,12 +81,13 @@ pub fn main() -> ExitCode {
     }
 }
 
-/// What a forker needs to start the main daemon again: the early deaths so far, its directory and its arguments. Nothing: somebody else does that.
+/// The arguments that the fork server needs to restart the daemon: the number of early deaths, its directory and its
+/// arguments. Empty if something else restarts it.
 ///
 /// # Errors
-/// The directory is gone.
+/// Fails if the current directory no longer exists.
 pub(crate) fn start_again(is_in_foreground: bool) -> io::Result<Vec<OsString>> {
-    // Of systemd, whatever the unit says of its type.
+    // systemd sets this variable for every type of unit.
     if is_in_foreground || std::env::var_os("INVOCATION_ID").is_some() {
         return Ok(Vec::new());
     }
@@ -92,21 +95,21 @@ pub(crate) fn start_again(is_in_foreground: bool) -> io::Result<Vec<OsString>> {
     Ok([deaths, std::env::current_dir()?.into_os_string()].into_iter().chain(std::env::args_os()).collect())
 }
 
-/// A daemon that dies sooner than this after its start may do so again and again.
+/// A daemon that dies within this time after its start may be in a crash loop.
 const SHORT_LIFE: Duration = Duration::from_secs(10);
-/// So many of those in a row are followed at once, because nobody renews the leases meanwhile,
+/// This many early deaths in a row are followed by an immediate restart, because nothing renews the leases meanwhile.
 const FOLLOWED_AT_ONCE: u32 = 5;
-/// and further ones after this time.
+/// The restart delay after further early deaths.
 const PAUSE: Duration = Duration::from_secs(1);
-/// One that does not start is tried again after this time,
+/// The delay before a daemon that failed to start is tried again.
 const NEXT_TRY: Duration = Duration::from_secs(5);
-/// so often: after that its configuration, its disk or its addresses are for somebody to look at.
+/// The maximum number of start attempts. After that, an operator must check the configuration, disk or addresses.
 const MOST_TRIES: u32 = 12;
 
-/// The daemon is dead: starts the next one, unless the service manager does.
+/// Logs the daemon's death and starts the next daemon, unless the service manager does.
 fn follow(end: &End, pidfile: &Path, again: &[OsString], lived: Duration) -> ExitCode {
     log::init(0);
-    // In the background nobody reads what it prints.
+    // In the background, standard error is not read.
     let _ = log::to_place_of_loop(again.is_empty());
     tell(pidfile, if matches!(end, End::DaemonHung) { &Event::DaemonHung } else { &Event::DaemonDied });
     let code = if again.is_empty() { sysexits::OK } else { try_to_start(pidfile, again, lived) };
@@ -128,7 +131,7 @@ fn try_to_start(pidfile: &Path, again: &[OsString], lived: Duration) -> u8 {
     }
     for _ in 0..MOST_TRIES {
         match background::start(name, args.iter().cloned(), Some(deaths)) {
-            // Or somebody else has been quicker.
+            // `TEMPFAIL` means that something else has already started a daemon.
             sysexits::OK | sysexits::TEMPFAIL => return sysexits::OK,
             code => tell(pidfile, &Event::DaemonNotStarted { code }),
         }
@@ -138,23 +141,23 @@ fn try_to_start(pidfile: &Path, again: &[OsString], lived: Duration) -> u8 {
     sysexits::TEMPFAIL
 }
 
-/// In the log now, and in the history when the next daemon is there.
+/// Logs an event now, and saves it for the next daemon's history.
 fn tell(pidfile: &Path, event: &Event) {
     guardian::alone::note(pidfile, event);
     crate::log_event(None, event);
 }
 
-/// Why a forker forks no more.
+/// Why the fork server's loop has ended.
 enum End {
     /// This process is a child, and a worker with this channel.
     Worker(OwnedFd),
     DaemonDied,
-    /// And was killed by this process.
+    /// The daemon hung and was killed by this process.
     DaemonHung,
     Farewell,
 }
 
-/// Does what it is asked until the main daemon is gone. In a child it returns at once.
+/// Serves requests until the daemon is gone. Returns at once in a forked child.
 fn serve() -> io::Result<End> {
     let title = Title::find();
     title.set(TITLE);
@@ -172,7 +175,8 @@ fn serve() -> io::Result<End> {
                 let started: Started = match fork() {
                     Ok(Fork::Parent(process)) => Ok(process),
                     Ok(Fork::Child) => {
-                        // A group of its own: ^C on the terminal is for the main daemon, which stops the resources in order.
+                        // Use a separate process group: ^C on the terminal is for the daemon, which stops the resources
+                        // in order.
                         setpgid(None, None)?;
                         title.set(&name);
                         return Ok(End::Worker(channel));
@@ -196,7 +200,7 @@ fn serve() -> io::Result<End> {
     Ok(End::DaemonDied)
 }
 
-/// Waits until the daemon says something or is gone, or else until it is too late for that: true.
+/// Waits for a message or the exit of the daemon. Returns `true` if neither comes in time.
 fn hangs(daemon: &BlockingChannel, due: Instant) -> bool {
     while clock::now() < due {
         if !daemon.is_silent_for(look_after(due.since(clock::now()))) {
@@ -206,7 +210,8 @@ fn hangs(daemon: &BlockingChannel, due: Instant) -> bool {
     (0..SILENCE_STEPS).all(|_| daemon.is_silent_for(LONGEST_SILENCE / SILENCE_STEPS))
 }
 
-/// Kills the daemon, and waits until it is gone. False: it is not the parent of this process any more.
+/// Kills the daemon and waits until it is gone. Returns `false` if it is no longer this process's parent or cannot be
+/// killed.
 fn kill(daemon: &BlockingChannel, parent: Option<Pid>) -> bool {
     let is_killed = parent.is_some_and(|pid| getppid() == parent && kill_process(pid, Signal::KILL).is_ok());
     while is_killed && matches!(daemon.receive::<ToForker>(), Ok(Some(_))) {}
@@ -214,7 +219,7 @@ fn kill(daemon: &BlockingChannel, parent: Option<Pid>) -> bool {
 }
 
 fn how_ended(process: i32) -> io::Result<Ended> {
-    // Without a number it would be any worker.
+    // Without a pid, `waitpid` would reap any worker.
     let process = Pid::from_raw(process).ok_or(io::ErrorKind::InvalidData)?;
     Ok(waitpid(Some(process), WaitOptions::NOHANG)?.map(|(_, status)| exit_of(ExitStatus::from_raw(status.as_raw()))))
 }

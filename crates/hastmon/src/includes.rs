@@ -1,5 +1,4 @@
-//! The files of a configuration: the one that is named, and what it includes. Reads them; what they mean, and which are wanted, is decided by
-//! [`Files`].
+//! Reads the main configuration file and the files that it includes. [`Files`] decides which files are needed.
 
 use std::collections::HashSet;
 use std::fs::{self, Metadata};
@@ -13,7 +12,7 @@ use zeroize::Zeroizing;
 
 use crate::text_file;
 
-/// As in a shell: `*` stands for no `/`, and for no name that begins with a dot.
+/// As in a shell, `*` matches neither `/` nor a leading dot.
 const MATCH: MatchOptions =
     MatchOptions { case_sensitive: true, require_literal_separator: true, require_literal_leading_dot: true };
 
@@ -24,10 +23,10 @@ fn identity(file: &Metadata) -> Identity {
     (file.dev(), file.ino())
 }
 
-/// Reads all of them.
+/// Reads a configuration with all its includes.
 ///
 /// # Errors
-/// The first one cannot be read. What is wrong with another is told with its place in the file that includes it.
+/// If the main file cannot be read. Problems with an included file are reported later, at its `include` statement.
 pub(crate) fn read(path: &Path) -> io::Result<Files> {
     let files = Files::new(&path.to_string_lossy(), text_file::read(path)?);
     let mut reader = Reader {
@@ -99,7 +98,8 @@ impl Reader {
         Ok(None)
     }
 
-    /// The new files that match a pattern. One that is read already is no mistake: `include /etc/hastmon/*.conf` may stand in one of them.
+    /// The new files that match a pattern. A match that was already read is not an error, because a file may contain
+    /// `include /etc/hastmon/*.conf` and match it.
     fn expand(&mut self, directory: &Path, include: &Include) -> Result<Vec<(PathBuf, Metadata)>, String> {
         let whole = directory.join(&include.path);
         if !self.patterns.insert(whole.clone()) {
@@ -134,7 +134,7 @@ impl Reader {
 
     fn read_one(&mut self, path: &Path) -> Result<(String, Zeroizing<String>), String> {
         let name = path.to_string_lossy().into_owned();
-        // Where several are meant the message has to name the one.
+        // A pattern may match several files, so the message must name the one that failed.
         let text = text_file::read_included(path, self.room).map_err(|error| format!("{name}: {error}"))?;
         let room = self.room.checked_sub(text.len());
         self.room = room.unwrap_or(0);
@@ -161,7 +161,7 @@ mod tests {
     use hastmon_core::config::{NodeName, load_files};
     use std::os::unix::fs::symlink;
 
-    /// What a configuration of these files says on node a: names of resources, or the messages.
+    /// Loads these files on node a. Returns the resource names, or the diagnostics.
     fn loaded(dir: &Path, files: &[(&str, &str)]) -> Result<String, String> {
         for (name, text) in files {
             let path = dir.join(name);

@@ -1,5 +1,5 @@
-//! The channel between the main daemon and a worker: messages as JSON packets over a socket pair, with descriptors beside them.
-//! Carries, and decides nothing. A packet is never sent in part, and nothing here waits for the other side.
+//! The channel between the daemon and a worker: JSON packets over a socket pair, optionally with descriptors. A packet
+//! is never sent in part.
 
 use std::ffi::OsString;
 use std::io::{self, IoSlice, IoSliceMut};
@@ -26,82 +26,85 @@ use zeroize::Zeroize;
 use crate::os::realtime::Starter;
 use crate::os::{log, process, sysexits};
 
-/// The largest packet. A charge with all the remotes and friends that the configuration allows takes half of it; FreeBSD's
-/// kernel takes no larger one.
+/// The maximum packet size, which is the limit of FreeBSD's kernel. A setup with the maximum number of remotes and
+/// friends takes half of it.
 const MAX_PACKET: usize = 64 << 10;
-/// Descriptors beside one packet: the two connections to a secondary.
+/// The maximum number of descriptors per packet: the two connections to a secondary.
 const MAX_DESCRIPTORS: usize = 2;
 
-/// Of the words between a daemon and a guardian that it adopts. It stays while they only grow by fields that have a default.
+/// The version of the protocol between a daemon and a worker that it adopts. It stays the same as long as only fields
+/// with defaults are added.
 pub(crate) const VERSION: u32 = 1;
 
-/// What a guardian without a daemon says to each caller.
+/// The first message of a worker without a daemon to each client.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Greeting {
     pub(crate) version: u32,
-    /// `None`: it is ending.
+    /// The state for adoption; `None` if the worker is exiting.
     pub(crate) waiting: Option<Box<Waiting>>,
 }
 
-/// What the main daemon says to a worker.
+/// A message from the daemon to a worker.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum ToWorker {
-    /// The first packet for a new worker. The timer of its lease comes with it, if there is one.
+    /// The first packet for a new worker. It carries the lease timer, if there is one.
     Setup(Box<Setup>),
-    /// An answer to a [`Greeting`]: the caller is its daemon from now on. A new timer comes with it, if there is one.
+    /// A reply to a [`Greeting`]: the client is now the worker's daemon. It carries a new timer, if there is one.
     Adopt {
         feeder: Option<std::path::PathBuf>,
         verbosity: u8,
     },
-    /// The other answer, in every version: no daemon will adopt it.
+    /// The other reply to a greeting, understood by every version: no daemon will adopt the worker.
     Dismiss,
-    /// The daemon is about to make way for the next one.
+    /// The daemon is about to be replaced.
     Leaving,
     Brief(Brief),
-    /// The permit lasts until then: for a worker without a timer, or one that has to wake for it.
+    /// The new end of the permit, for a worker that has no timer or must wake for each renewal.
     Deadline(Instant),
-    /// Where promises are heard for the hardware watchdog from now on; `None`: nowhere.
+    /// The new socket of the hardware watchdog feeder; `None` if there is none.
     Feeder(Option<std::path::PathBuf>),
-    /// The lock may be gone, by which others find it: it looks, and makes it again. Says whether that has been told to the administrator.
+    /// The worker's lock may be gone, so check and recreate it. The flag says whether the loss has been logged.
     RenewLock(bool),
-    /// Something is not as it was that nobody watches: it looks, though what it watches is quiet.
+    /// Something unmonitored has changed, so check the resource even though its monitors are quiet.
     LookAgain,
-    /// Protocol 0: a secondary gets a heartbeat. Copies of the two connections come with this packet.
+    /// Protocol 0: a secondary is sent a heartbeat. The packet carries copies of the two connections.
     Secondary,
 }
 
-/// All that a worker needs to begin.
+/// Everything that a worker needs to start.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Setup {
-    /// What to do. Boxed: reading it in place takes pages of stack, which a worker keeps.
+    /// The worker's task. Boxed, because deserializing it in place uses stack pages that a worker keeps.
     pub(crate) charge: Box<Charge>,
-    /// Where promises are heard for the hardware watchdog, if there is one.
+    /// The socket of the hardware watchdog feeder, if there is one.
     pub(crate) feeder: Option<std::path::PathBuf>,
     pub(crate) manner: Manner,
-    /// Locked by the worker while it lives, so that no two workers of a resource act on this node, even of different daemons.
+    /// The file that the worker locks while it lives, so that no two workers of a resource act on this node, even under
+    /// different daemons.
     pub(crate) lock: std::path::PathBuf,
-    /// A worker of the daemon before had something running. Its note says, when it has ended, whether it could stop that.
+    /// A worker of the previous daemon had something running. Once it has exited, its state file says whether it could
+    /// stop that.
     pub(crate) reads_note: bool,
-    /// Run before everything that is not realtime, and never swapped out; the scripts are not.
+    /// Run with realtime priority and locked memory. This does not apply to the scripts.
     pub(crate) realtime: bool,
 }
 
-/// What processes that call scripts have from the main daemon.
+/// The options that the daemon passes to the processes that run scripts.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) struct Manner {
     /// Log to standard error instead of syslog.
     pub(crate) foreground: bool,
     /// How often `-d` was given.
     pub(crate) verbosity: u8,
-    /// The soft limit on descriptors that scripts shall have.
+    /// The soft descriptor limit for scripts.
     pub(crate) descriptor_limit: Option<u64>,
 }
 
 impl Manner {
-    /// From now on it is that of this process.
+    /// Applies the options to this process.
     ///
     /// # Errors
-    /// The system refuses.
+    /// Fails if the log or the descriptor limit cannot be set up.
     pub(crate) fn adopt(self) -> io::Result<()> {
         log::init(self.verbosity);
         log::to_place_of_loop(self.foreground)?;
@@ -109,20 +112,21 @@ impl Manner {
     }
 }
 
-/// What a worker says to the main daemon.
+/// A message from a worker to the daemon.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum FromWorker {
-    /// What the main daemon decides by, and when that was so.
+    /// A report, with the time at which it was made.
     Dated(Instant, Account),
-    /// The same from a worker of an earlier build, which was adopted.
+    /// A report without a time, from an adopted worker of an earlier build.
     Account(Account),
-    /// An event that the worker has logged, and when. As JSON text: a daemon of another version may not know it.
+    /// An event that the worker has logged, with its time. It is JSON text because a daemon of another version may not
+    /// know it.
     Event(Instant, String),
-    /// The worker ends now.
+    /// The worker is exiting.
     Farewell(Parting),
 }
 
-/// The end of a process that the main daemon has started: tells why `what` is so, if it had to end; the exit code.
+/// Finishes a child process of the daemon: logs an error with the prefix `what`, and returns the exit code.
 pub(crate) fn end(what: &str, outcome: io::Result<()>) -> ExitCode {
     let code = match outcome {
         Ok(()) => sysexits::OK,
@@ -135,16 +139,16 @@ pub(crate) fn end(what: &str, outcome: io::Result<()>) -> ExitCode {
     ExitCode::from(code)
 }
 
-/// The title of a worker process; exactly this, so that `pgrep -f` finds it.
+/// The exact title of a worker process, so that `pgrep -f` finds it.
 pub(crate) fn worker_title(resource: &str, role: Role) -> String {
     format!("hastmon: {resource} ({role})")
 }
 
-/// Starts this program again with this title, in a process group of its own: ^C on the terminal is for the main daemon alone. Its standard input is the
-/// other end of the channel, see [`take_stdin`].
+/// Starts this program again with `title`, in its own process group, so that ^C on the terminal reaches only the
+/// daemon. Its standard input is the other end of the channel, see [`take_stdin`].
 ///
 /// # Errors
-/// There is no process for it.
+/// Fails if the channel or the process cannot be created.
 pub(crate) async fn start_self(
     starter: &Starter,
     title: &str,
@@ -157,10 +161,10 @@ pub(crate) async fn start_self(
     Ok((starter.start(command).await?, ours))
 }
 
-/// The end that this process was started with: its standard input, in whose place what it starts gets `/dev/null`.
+/// Takes the channel that this process got as standard input, and replaces it with `/dev/null` for child processes.
 ///
 /// # Errors
-/// There are no more descriptors, or no `/dev/null`.
+/// Fails if no descriptor is free, or `/dev/null` cannot be opened.
 pub(crate) fn take_stdin() -> io::Result<OwnedFd> {
     let channel = rustix::io::fcntl_dupfd_cloexec(rustix::stdio::stdin(), 3)?;
     let null = std::fs::File::open("/dev/null")?;
@@ -171,15 +175,15 @@ pub(crate) fn take_stdin() -> io::Result<OwnedFd> {
 /// One end of the channel.
 #[derive(Debug)]
 pub(crate) struct Channel {
-    /// Watched for what comes. That there is room again is watched for only while there is none: otherwise each packet that the other side
-    /// takes would wake this one.
+    /// Registered only for reading. Writability is watched only while the channel is full, or each packet that the
+    /// other side reads would wake this one.
     socket: AsyncFd<OwnedFd>,
 }
 
-/// A pair of ends: for this process, and for another one.
+/// Creates a channel: one end for this process, and one for another.
 ///
 /// # Errors
-/// The system has no more descriptors or memory for it.
+/// Fails if the system lacks descriptors or memory.
 pub(crate) fn pair() -> io::Result<(Channel, OwnedFd)> {
     let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
     let (ours, theirs) = socketpair(AddressFamily::UNIX, SocketType::SEQPACKET, flags, None)?;
@@ -195,10 +199,10 @@ impl Channel {
         Ok(Self { socket: watched(socket, Interest::READABLE)? })
     }
 
-    /// Sends a message, with descriptors. Waits until the other side has room; cancelling loses nothing but this message.
+    /// Sends a message with descriptors, waiting while the channel is full. Cancelling loses only this message.
     ///
     /// # Errors
-    /// The other side is gone, or the message is larger than a packet may be.
+    /// Fails if the other side is gone, or the message is too large for a packet.
     pub(crate) async fn send(&self, message: &impl Serialize, descriptors: &[BorrowedFd<'_>]) -> io::Result<()> {
         loop {
             match send_packet(self.socket.get_ref(), message, descriptors) {
@@ -208,42 +212,43 @@ impl Channel {
         }
     }
 
-    /// Waits until the other side has room, or is gone.
+    /// Waits until the channel is writable, or the other side is gone.
     pub(crate) async fn room(&self) -> io::Result<()> {
         watched(self.socket.get_ref().try_clone()?, Interest::WRITABLE)?.writable().await.map(drop)
     }
 
-    /// Like [`send`](Self::send), but fails when there is no room.
+    /// Like [`send`](Self::send), but does not wait.
     ///
     /// # Errors
-    /// As for `send`; [`io::ErrorKind::WouldBlock`] when there is no room.
+    /// As for `send`, and [`io::ErrorKind::WouldBlock`] if the channel is full.
     pub(crate) fn try_send(&self, message: &impl Serialize) -> io::Result<()> {
         self.try_send_with(message, &[])
     }
 
-    /// The same with descriptors.
+    /// Like `try_send`, with descriptors.
     pub(crate) fn try_send_with(&self, message: &impl Serialize, descriptors: &[BorrowedFd<'_>]) -> io::Result<()> {
         send_packet(self.socket.get_ref(), message, descriptors)
     }
 
-    /// Whether a message waits to be read, also one of which the runtime does not know yet.
+    /// Whether a message is pending, even one that the runtime has not noticed yet.
     pub(crate) fn has_unread(&self) -> bool {
         rustix::io::ioctl_fionread(self.socket.get_ref()).is_ok_and(|bytes| bytes > 0)
     }
 
-    /// Waits for the next message; `None` when the other side is gone. Nothing is lost when this is cancelled.
+    /// Waits for the next message; `None` if the other side is gone. Cancel safe.
     ///
     /// # Errors
-    /// The packet makes no sense: the other side is another version of this program.
+    /// Fails if the packet cannot be parsed, which means that the other side is another version.
     pub(crate) async fn receive<T: DeserializeOwned>(&self) -> io::Result<Option<(T, Vec<OwnedFd>)>> {
         self.socket.async_io(Interest::READABLE, |_| self.try_receive()).await
     }
 
-    /// Like [`receive`](Self::receive), also before the runtime knows of the message; [`io::ErrorKind::WouldBlock`] when there is none.
+    /// Like [`receive`](Self::receive), but reads directly. Fails with [`io::ErrorKind::WouldBlock`] if no message is
+    /// pending.
     pub(crate) fn try_receive<T: DeserializeOwned>(&self) -> io::Result<Option<(T, Vec<OwnedFd>)>> {
         for _ in 0..2 {
             match receive_packet(self.socket.get_ref()) {
-                // The other side has ended without reading everything. Linux tells that once, before what it has sent: its last words follow.
+                // The other side exited with unread data. Linux reports that once, before its remaining messages.
                 Err(error) if error.kind() == io::ErrorKind::ConnectionReset => {}
                 received => return received,
             }
@@ -252,7 +257,7 @@ impl Channel {
     }
 }
 
-/// One end, for a process without a runtime: it stands still while it waits.
+/// A blocking end of the channel, for a process without a runtime.
 #[derive(Debug)]
 pub(crate) struct BlockingChannel(OwnedFd);
 
@@ -276,7 +281,7 @@ impl BlockingChannel {
         loop {
             match receive_packet(&self.0) {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                    // A signal is no reason to give up: it looks again.
+                    // If a signal interrupts the wait, just try again.
                     let _ = poll(&mut [PollFd::new(&self.0, PollFlags::IN)], None);
                 }
                 Err(error) if error.kind() == io::ErrorKind::ConnectionReset => return Ok(None),
@@ -285,7 +290,7 @@ impl BlockingChannel {
         }
     }
 
-    /// Whether neither a message nor the end comes for so long.
+    /// Waits for `span`. Returns `true` if no message arrives and the channel stays open.
     pub(crate) fn is_silent_for(&self, span: std::time::Duration) -> bool {
         let wait = || poll(&mut [PollFd::new(&self.0, PollFlags::IN)], span.try_into().ok().as_ref());
         rustix::io::retry_on_intr(wait) == Ok(0)
@@ -308,8 +313,8 @@ pub(crate) fn watched(socket: OwnedFd, interest: Interest) -> io::Result<AsyncFd
     AsyncFd::with_interest(socket, interest)
 }
 
-/// Where packets are written and arrive, one at a time. The parts of a resource may have secrets: packets are wiped, and what grows
-/// would leave copies behind. There is room for the largest one; the system gives only as much memory as the largest one has had.
+/// The buffer for packets, used for one at a time. Packets may contain secrets of a resource's parts, so it is wiped,
+/// and has a fixed size because growing would leave copies. Only the pages that were used take memory.
 static ROOM: Mutex<[u8; MAX_PACKET]> = Mutex::new([0; MAX_PACKET]);
 
 fn room() -> MutexGuard<'static, [u8; MAX_PACKET]> {
@@ -324,7 +329,7 @@ fn send_packet(socket: &OwnedFd, message: &impl Serialize, descriptors: &[Borrow
     let (packet, _) = room.split_at_mut(size);
     let sent = match written {
         Ok(()) => send_bytes(socket, packet, descriptors),
-        // There is no other reason for it to fail.
+        // Serializing can fail only because the buffer is full.
         Err(_) => Err(io::Error::new(io::ErrorKind::InvalidInput, "too large for a packet between daemon and worker")),
     };
     packet.zeroize();
@@ -347,7 +352,7 @@ fn receive_packet<T: DeserializeOwned>(socket: &OwnedFd) -> io::Result<Option<(T
     let mut control = RecvAncillaryBuffer::new(&mut space);
     let flags = RecvFlags::CMSG_CLOEXEC | RecvFlags::DONTWAIT;
     let received = recvmsg(socket, &mut [IoSliceMut::new(&mut *room)], &mut control, flags)?;
-    // Descriptors for which this process has no room are missing, and the message counts all the same.
+    // Descriptors beyond this process's limit are dropped, but the message is still valid.
     if received.flags.contains(ReturnFlags::TRUNC) {
         return Err(io::Error::new(io::ErrorKind::InvalidData, "a packet between daemon and worker was cut short"));
     }
@@ -411,7 +416,7 @@ mod tests {
                     let channel = Channel::new(theirs).unwrap();
                     for number in 0..COUNT {
                         channel.send(&number, &[]).await.unwrap();
-                        // Slow enough for the other side to look for one that has not come yet.
+                        // Send slowly, so that the other side polls before the message arrives.
                         std::thread::yield_now();
                         tokio::task::yield_now().await;
                     }
@@ -458,7 +463,8 @@ mod tests {
         });
     }
 
-    /// A guardian outlives an upgrade of its daemon. When this fails, give the new field a default, or raise [`VERSION`].
+    /// A worker outlives an upgrade of its daemon. If this test fails, give the new field a default or raise
+    /// [`VERSION`].
     #[test]
     fn the_words_of_version_1_are_understood() {
         const WORDS: &str = r#"[

@@ -1,4 +1,4 @@
-//! The note of what may run ([`hastmon_core::leftover`]), beside the lock of its worker.
+//! The state file beside a worker's lock that records what may be running ([`hastmon_core::leftover`]).
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -15,20 +15,21 @@ fn path_beside(lock: &Path) -> PathBuf {
     beside(lock, "runs")
 }
 
-/// To be called while the lock is held.
+/// Writes the file. Call it while the lock is held.
 pub(crate) fn write(lock: &Path, resource: &Resource) -> io::Result<()> {
     let text = Leftover::text(&resource.name, &Started::by(resource))
         .ok_or_else(|| io::Error::other("a word has a line end"))?;
     note::write(&path_beside(lock), &text)
 }
 
-/// To be called while the lock is held. One that stays costs a call of `status`.
+/// Removes the file. Call it while the lock is held. A file that stays only costs a `status` run.
 pub(crate) fn remove(lock: &Path) {
     note::remove(&path_beside(lock));
 }
 
-/// What is noted beside these locks, with each lock, and whether a worker still holds that. What has no worker and is not `configured` any more is found
-/// once: later its script may stop what runs under another name.
+/// Returns the leftovers recorded beside these locks, each with its lock and whether a worker still holds it. A
+/// leftover without a worker that is no longer `configured` is returned only once, because later its script might stop
+/// a resource that runs under another name.
 pub(crate) fn find(
     locks: impl Iterator<Item = PathBuf>,
     configured: impl Fn(&str) -> bool,
@@ -43,7 +44,7 @@ pub(crate) fn find(
     })
 }
 
-/// What is noted, as far as it can still be stopped.
+/// Reads the leftover, without the scripts that no longer exist and so cannot stop it.
 pub(crate) fn read(lock: &Path) -> Option<Leftover> {
     let left = Leftover::from_text(&note::read(&path_beside(lock))?.0)?;
     let gone: Vec<String> =

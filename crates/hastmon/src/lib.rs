@@ -1,7 +1,8 @@
-//! The shell around `hastmon-core`: sockets, processes, clocks, and the two loops that carry out what the core decides.
+//! The I/O shell around `hastmon-core`: sockets, processes, clocks, and the two loops that execute the core's
+//! decisions.
 //!
-//! [`daemon`] is the main daemon's loop and [`guardian`] that of a worker; both are one `select!` and one `match` over actions.
-//! [`ctl`] is hastmonctl.
+//! [`daemon`] is the daemon's loop and [`guardian`] that of a worker. Each is one `select!` and one `match` over
+//! actions. [`ctl`] is hastmonctl.
 
 pub mod checker;
 pub mod cli;
@@ -37,7 +38,7 @@ mod ways;
 
 use hastmon_core::event::{Event, Level};
 
-/// Puts an event into the log; of a resource, or of the daemon as a whole.
+/// Logs an event of a resource, or of the daemon as a whole.
 fn log_event(resource: Option<&str>, event: &Event) {
     let level = match event.level() {
         Level::Debug => log::Level::Debug,

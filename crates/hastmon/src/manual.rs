@@ -1,4 +1,4 @@
-//! `hastmonctl man`: the manual pages of this very program, also where no package has installed them and where there is no man(1).
+//! `hastmonctl man`: shows the built-in manual pages, even if they are not installed or there is no man(1).
 
 mod mdoc;
 
@@ -18,15 +18,15 @@ pub(crate) const NAMES: [&str; PAGES.len()] = {
     [first, second, third]
 };
 
-/// A page as text; `None`: there is none of this name.
+/// Renders a page as text; `None` if there is no page with this name.
 pub(crate) fn page(name: &str) -> Option<String> {
     PAGES.iter().find(|(of, _)| *of == name).map(|(_, source)| mdoc::render(source).0)
 }
 
-/// Shows a text page by page, where there is a terminal and a program for that; says whether it did.
+/// Shows a text in a pager, if stdout is a terminal and a pager exists. Returns whether it did.
 ///
 /// # Errors
-/// The end of that program cannot be seen.
+/// If waiting for the pager fails.
 pub(crate) fn show(text: &str) -> io::Result<bool> {
     if io::stdout().is_terminal() {
         let wanted = std::env::var("PAGER").ok().filter(|pager| !pager.trim().is_empty());
@@ -39,14 +39,14 @@ pub(crate) fn show(text: &str) -> io::Result<bool> {
     Ok(false)
 }
 
-/// Says whether there is such a pager.
+/// Runs a pager on the text. Returns `false` if it cannot be started.
 fn run_pager(pager: &str, text: &str) -> io::Result<bool> {
-    // It may have options.
+    // The pager command may include options.
     let mut words = pager.split_whitespace();
     let Some(program) = words.next() else { return Ok(false) };
     let Ok(mut child) = Command::new(program).args(words).stdin(Stdio::piped()).spawn() else { return Ok(false) };
     if let Some(mut stdin) = child.stdin.take() {
-        // Who leaves the pager early has seen enough.
+        // The user may quit the pager early.
         let _ = stdin.write_all(text.as_bytes());
     }
     child.wait()?;

@@ -1,4 +1,4 @@
-//! Messages over a stream, and connections to other nodes. Reads and writes; decides nothing.
+//! Reads and writes messages on a stream, and opens connections to other nodes.
 
 mod first;
 
@@ -23,10 +23,10 @@ use tokio::net::{TcpSocket, TcpStream};
 use crate::os::clock;
 use crate::resolver::Resolver;
 
-/// Why a conversation came to an end.
+/// Why an exchange of messages failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum NetError {
-    /// The system says so.
+    /// A system error.
     #[error("{}", in_words(.0))]
     Io(#[from] io::Error),
     /// The other side has closed the connection between two messages.
@@ -35,16 +35,16 @@ pub(crate) enum NetError {
     /// The other side has closed the connection in the middle of a message.
     #[error("the other side closed the connection in the middle of a message")]
     Torn,
-    /// The frame makes no sense.
+    /// The frame header is invalid.
     #[error(transparent)]
     Frame(#[from] frame::HeaderError),
     /// The message is too large to be sent.
     #[error(transparent)]
     TooLarge(#[from] frame::TooLarge),
-    /// The message makes no sense.
+    /// The message cannot be decoded.
     #[error(transparent)]
     Malformed(#[from] hastmon_core::wire::nv::DecodeError),
-    /// The message is not the one that is due.
+    /// The message lacks a field that is expected.
     #[error(transparent)]
     Lacks(#[from] hastmon_core::wire::Lacks),
     /// The other side answers with an error number.
@@ -55,22 +55,22 @@ pub(crate) enum NetError {
         "it closes the connection without an answer: is this node in its friends, and the resource in its configuration?"
     )]
     Unanswered,
-    /// The other side says something that is not due.
+    /// The other side sent an unexpected message.
     #[error("it sent {0} out of turn")]
     OutOfTurn(&'static str),
-    /// A name stands for no address, or for none of the right family.
+    /// A name resolves to no address, or to none of the right family.
     #[error("{0}")]
     NoAddress(String),
-    /// Something took longer than it may.
+    /// An operation timed out.
     #[error("no answer within {0:?}: {LOOK_THERE}")]
     Timeout(std::time::Duration),
 }
 
-/// What keeps a host from answering.
+/// Advice for a host that does not answer.
 const LOOK_THERE: &str =
     "look at the power, the cable and the firewall of that host, and at its address in the file here";
 
-/// What an error of a connection to another node means, and what to look at: its number and the words of the system say neither.
+/// Explains a connection error and what to check. The system's error number and text say neither.
 pub(crate) fn in_words(error: &io::Error) -> String {
     use io::ErrorKind as Kind;
     let (meaning, system, to_do) = match error.kind() {
@@ -96,7 +96,7 @@ pub(crate) fn in_words(error: &io::Error) -> String {
 }
 
 impl NetError {
-    /// Nobody listens at that address and port.
+    /// Whether the connection was refused because nothing listens there.
     pub(crate) fn is_refused(&self) -> bool {
         matches!(self, Self::Io(error) if error.kind() == io::ErrorKind::ConnectionRefused)
     }
@@ -110,10 +110,10 @@ fn peer_error(number: i16) -> String {
     }
 }
 
-/// What is read at once, in bytes: a beat, and its answer, with their frames.
+/// The size of one read, in bytes. Enough for a heartbeat or its reply, with the frame.
 const READ_AT_ONCE: usize = 1024;
 
-/// Takes messages off a stream. Cancelling [`next`](Self::next) loses nothing: what was read stays here.
+/// Reads messages from a stream. [`next`](Self::next) is cancel safe, because partial data stays in the reader.
 #[derive(Debug)]
 pub(crate) struct MessageReader {
     versions: &'static [Version],
@@ -133,15 +133,15 @@ impl MessageReader {
         Self { versions, limit, is_alone: false, buffer: Vec::new() }
     }
 
-    /// Nobody else will ever read from the stream: more than one message may be read at once.
+    /// Declares that nothing else will read from the stream, so the reader may read ahead.
     pub(crate) fn alone(self) -> Self {
         Self { is_alone: true, ..self }
     }
 
-    /// The next message.
+    /// Reads the next message.
     ///
     /// # Errors
-    /// The stream ends or breaks, or what it says makes no sense.
+    /// Fails if the stream ends or breaks, or its data is invalid.
     pub(crate) async fn next(&mut self, stream: &mut (impl AsyncRead + Unpin)) -> Result<List, NetError> {
         Ok(self.next_with_version(stream).await?.1)
     }
@@ -163,7 +163,8 @@ impl MessageReader {
         }
     }
 
-    /// The next message if the system has all of it, whether the runtime has heard of that yet or not. What has come so far stays here.
+    /// Returns the next message if the kernel has all of it, even if the runtime has not noticed yet. Partial data
+    /// stays in the reader.
     ///
     /// # Errors
     /// As for [`next`](Self::next).
@@ -193,7 +194,7 @@ impl MessageReader {
                     let message = List::decode(body)?;
                     self.buffer.drain(..whole);
                     if self.buffer.is_empty() {
-                        // Most connections are silent most of the time.
+                        // Free the buffer, because most connections are idle most of the time.
                         self.buffer = Vec::new();
                     }
                     return Ok(Due::Message(header.version, message));
@@ -201,7 +202,7 @@ impl MessageReader {
                 whole - self.buffer.len()
             }
         };
-        // Who is not alone takes no more than this message: the rest of the stream may be meant for another process.
+        // A reader that shares the stream reads only this message. The rest may be meant for another process.
         Ok(Due::Bytes(if self.is_alone { READ_AT_ONCE } else { missing.min(READ_AT_ONCE) }))
     }
 
@@ -210,15 +211,15 @@ impl MessageReader {
     }
 }
 
-/// What a reader has to do next.
+/// The reader's next step.
 enum Due {
-    /// Give this.
+    /// Return this message.
     Message(Version, List),
-    /// Read, so many at most.
+    /// Read at most this many bytes.
     Bytes(usize),
 }
 
-/// Reads a piece of at most `most` bytes, and says how long it is. There is no room for it until it has come.
+/// Reads at most `most` bytes, and returns how many. No buffer is allocated until data has arrived.
 async fn read(stream: &mut (impl AsyncRead + Unpin), most: usize, into: &mut Vec<u8>) -> io::Result<usize> {
     poll_fn(|context| {
         let mut room = [0; READ_AT_ONCE];
@@ -248,11 +249,13 @@ pub(crate) const fn is_of(family: Family, ip: &IpAddr) -> bool {
     }
 }
 
-/// The largest segment, both ways: with its headers it is the 1280 bytes that every network with IPv6 carries, and every usual tunnel. Heartbeats are
-/// small, so a network that loses large packets without a word would show only with the first message of a new primary, at a failover.
+/// The maximum TCP segment size in both directions. With headers this gives 1280 bytes, which every IPv6 network and
+/// usual tunnel carries. Heartbeats are small, so a network that silently drops large packets would otherwise show only
+/// at a failover, with the new primary's first message.
 const SEGMENT_BYTES: u32 = 1220;
 
-/// For a socket that is about to call or listen. One end that does so is enough. Not every system takes it.
+/// Limits the segment size of a socket that is about to connect or listen. One end is enough. Not every system supports
+/// it.
 pub(crate) fn limit_segments(socket: &TcpSocket) {
     let _ = socket2::SockRef::from(socket).set_tcp_mss(SEGMENT_BYTES);
 }
@@ -260,21 +263,21 @@ pub(crate) fn limit_segments(socket: &TcpSocket) {
 /// Opens connections to other nodes.
 #[derive(Clone, Debug)]
 pub(crate) struct Dialer {
-    /// The address to leave from; `None`: whatever the system chooses.
+    /// The source address; `None` lets the system choose.
     pub(crate) source: Option<IpAddr>,
-    /// Where the others call this node. They know it by these: if the system would leave from another one, one of these is taken. A floating address may
-    /// have become the first of its subnet.
+    /// The addresses by which the peers know this node. If the system would choose another source address, one of these
+    /// is used. A floating address may have become the first of its subnet.
     pub(crate) own: Rc<[IpAddr]>,
-    /// Looks names up.
+    /// Resolves host names.
     pub(crate) resolver: Resolver,
 }
 
 impl Dialer {
-    /// Connects to the first address of `address` that answers. Takes as long as the system takes: the caller sets the limit, and tells with
-    /// [`late`](Self::late) what was late.
+    /// Connects to the first address of `address` that answers. There is no timeout: the caller sets one, and uses
+    /// [`late`](Self::late) to explain it.
     ///
     /// # Errors
-    /// No address, or none that answers.
+    /// Fails if there is no address, or none answers.
     pub(crate) async fn connect(&self, address: &Address) -> Result<TcpStream, NetError> {
         let ips = match &address.host {
             Host::Ip(ip) => vec![*ip],
@@ -287,7 +290,7 @@ impl Dialer {
         }
     }
 
-    /// Why nothing has come of a call within `limit`: the name service is slow, or the host.
+    /// The error for a connection attempt that timed out after `limit`: either the name service or the host is slow.
     pub(crate) fn late(&self, address: &Address, limit: Duration) -> NetError {
         match &address.host {
             Host::Name(name) if !self.resolver.knows(name) => NetError::NoAddress(format!(
@@ -303,7 +306,7 @@ impl Dialer {
             may_call_from(source, address.ip())?;
             socket.bind(SocketAddr::new(source, 0))?;
         } else if let Some(known) = self.known_source(address.ip()) {
-            // Behind a translator of addresses it is none of this host.
+            // Ignore a failure, because behind NAT this is not an address of this host.
             let _ = socket.bind(SocketAddr::new(known, 0));
         }
         limit_segments(&socket);
@@ -312,14 +315,15 @@ impl Dialer {
         Ok(stream)
     }
 
-    /// The nearest of the addresses that others know this node by, when the system would take one that they do not.
+    /// The closest of the addresses by which the peers know this node, if the system would choose one that they do not
+    /// know.
     fn known_source(&self, to: IpAddr) -> Option<IpAddr> {
         let chosen = if self.own.is_empty() { None } else { source_to(to).ok() }?;
         nearest(&self.own, chosen).filter(|_| !self.own.contains(&chosen))
     }
 }
 
-/// Why no other host reaches a node that listens at `ip`, if it is a loopback address.
+/// Why no other host can reach a node that listens on `ip`, if that is a loopback address.
 pub(crate) fn why_nobody_reaches(listen: &Address, ip: IpAddr) -> Option<String> {
     let is = match listen.host {
         Host::Name(_) => format!("is {ip} on this host (see /etc/hosts),"),
@@ -333,7 +337,7 @@ pub(crate) fn why_nobody_reaches(listen: &Address, ip: IpAddr) -> Option<String>
     })
 }
 
-/// The system would only say: "Invalid argument".
+/// Rejects a loopback source for a remote host, for which the system would only say "Invalid argument".
 fn may_call_from(source: IpAddr, to: IpAddr) -> io::Result<()> {
     if source.is_loopback() && !to.is_loopback() && source_to(to).is_ok_and(|own| own != to) {
         let why = format!("no other host can be called from {source}, the address of `listen` here: leave that out");
@@ -342,7 +346,7 @@ fn may_call_from(source: IpAddr, to: IpAddr) -> io::Result<()> {
     Ok(())
 }
 
-/// The one that has most leading bits in common with `to`.
+/// The address in `own` that has the most leading bits in common with `to`.
 fn nearest(own: &[IpAddr], to: IpAddr) -> Option<IpAddr> {
     let common = |ip: &IpAddr| match (ip, to) {
         (IpAddr::V4(ip), IpAddr::V4(to)) => Some((ip.to_bits() ^ to.to_bits()).leading_zeros()),
@@ -352,8 +356,8 @@ fn nearest(own: &[IpAddr], to: IpAddr) -> Option<IpAddr> {
     own.iter().filter_map(|ip| Some((common(ip)?, *ip))).max_by_key(|(common, _)| *common).map(|(_, ip)| ip)
 }
 
-/// The addresses of this node, as far as they are no names. None where it has a name in one network and an address in another: calls into the first
-/// would leave from that address, and be lost with the second.
+/// The literal IP addresses of this node. Empty if it has a name in one network and an address in another: connections
+/// into the first would then use that address, and fail with the second network.
 pub(crate) fn literal<'a>(called: impl IntoIterator<Item = &'a Address>) -> Rc<[IpAddr]> {
     let mut ips = Vec::new();
     for address in called {
@@ -368,10 +372,10 @@ pub(crate) fn literal<'a>(called: impl IntoIterator<Item = &'a Address>) -> Rc<[
     ips.into()
 }
 
-/// The address that the system would call from. To connect a datagram socket sends nothing.
+/// The source address that the system would use for `ip`. Connecting a datagram socket sends nothing.
 ///
 /// # Errors
-/// There is no way to that address.
+/// Fails if there is no route to the address.
 pub(crate) fn source_to(ip: IpAddr) -> io::Result<IpAddr> {
     let any: IpAddr = if ip.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
     let socket = UdpSocket::bind((any, 0))?;
@@ -380,13 +384,14 @@ pub(crate) fn source_to(ip: IpAddr) -> io::Result<IpAddr> {
     Ok(socket.local_addr()?.ip())
 }
 
-/// A connection on which nothing is said for so long is asked by the kernel whether it is still there. A firewall between two nodes forgets it otherwise.
+/// The idle time after which the kernel sends TCP keepalives. A firewall between two nodes would otherwise forget the
+/// connection.
 const KEEPALIVE: Duration = Duration::from_secs(60);
 
-/// Makes a connection fit for what nodes say to each other: at once, and after a long silence as well.
+/// Configures a connection between nodes: no send delay, and TCP keepalives.
 ///
 /// # Errors
-/// It is gone.
+/// Fails if the connection is gone.
 pub(crate) fn suit(stream: &TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)?;
     sockopt::set_tcp_keepidle(stream, KEEPALIVE)?;
@@ -494,7 +499,7 @@ mod tests {
         run(async {
             let listener = tokio::net::TcpListener::bind((to, 0)).await.unwrap();
             let place = listener.local_addr().unwrap();
-            // One of this host is taken, and one that is none of it does no harm.
+            // A local address is used, and one that is not local does no harm.
             for (own, from) in [("127.0.0.9", "127.0.0.9"), ("192.0.2.1", "127.0.0.1")] {
                 let stream = dialer(&[ip(own)]).connect(&place.to_string().parse().unwrap()).await.unwrap();
                 assert_eq!(stream.local_addr().unwrap().ip(), ip(from));

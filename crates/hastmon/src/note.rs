@@ -1,4 +1,5 @@
-//! Small files in which a process leaves word to the next daemon. They may hold secrets, and name what is run as root.
+//! Small state files that a process leaves for the next daemon. They may hold secrets, and name programs that are run
+//! as root.
 
 use std::fs;
 use std::io::{self, Read as _, Write as _};
@@ -12,7 +13,7 @@ use crate::os::file::open_trusted;
 /// Longer than any list of parts or of resources that a configuration may have.
 const MOST_BYTES: u64 = 4 * 1024 * 1024;
 
-/// Into a new file: one that somebody else has put there gets no secret.
+/// Writes a new file, so that no secret goes into a file that someone else has put there.
 pub(crate) fn write(path: &Path, text: &str) -> io::Result<()> {
     remove(path);
     open_trusted(path, OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL)?.write_all(text.as_bytes())
@@ -22,7 +23,7 @@ pub(crate) fn remove(path: &Path) {
     let _ = fs::remove_file(path);
 }
 
-/// Its text and its age; `None`: there is none, or somebody else could have written it.
+/// Returns the file's text and age; `None` if it is missing or another user could have written it.
 pub(crate) fn read(path: &Path) -> Option<(String, Duration)> {
     let file = open_trusted(path, OFlags::RDONLY).ok()?;
     let age = file.metadata().ok()?.modified().ok()?.elapsed().unwrap_or_default();

@@ -1,37 +1,39 @@
-//! What waits for the task that sends it over a connection, up to a limit. Nobody waits for room: whoever finds none gives the connection up.
+//! A bounded queue of messages for the task that sends them over a connection. Senders never wait: if it is full, they
+//! drop the connection.
 //!
-//! A node has several for each resource, and nearly all are empty. A channel of tokio sets 1.3 kB aside for each; this one takes memory for what waits.
+//! A node has several per resource, and nearly all are empty. A tokio channel reserves 1.3 kB each, while this one uses
+//! memory only for queued messages.
 
 use futures_channel::mpsc::{UnboundedReceiver, UnboundedSender, unbounded};
 
-/// Why a message is not taken.
+/// Why a message was not queued.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Refused {
-    /// As many wait as may.
+    /// The queue is full.
     Full,
-    /// The task has ended.
+    /// The sending task has ended.
     Closed,
 }
 
-/// Where messages are put. When it is dropped the task gets those that wait, and then the end.
+/// The producer's end. When it is dropped, the task gets the queued messages and then the end of the queue.
 #[derive(Debug)]
 pub(crate) struct Outbox<T> {
     line: UnboundedSender<T>,
     limit: usize,
 }
 
-/// The end of the task.
+/// The sending task's end.
 #[derive(Debug)]
 pub(crate) struct Unsent<T>(UnboundedReceiver<T>);
 
-/// Both ends of a line in which `limit` messages may wait.
+/// Creates a queue for at most `limit` messages.
 pub(crate) fn outbox<T>(limit: usize) -> (Outbox<T>, Unsent<T>) {
     let (line, unsent) = unbounded();
     (Outbox { line, limit }, Unsent(unsent))
 }
 
 impl<T> Outbox<T> {
-    /// How many more may wait.
+    /// The number of messages that still fit.
     pub(crate) fn room(&self) -> usize {
         self.limit.saturating_sub(self.line.len())
     }
@@ -45,7 +47,7 @@ impl<T> Outbox<T> {
 }
 
 impl<T> Unsent<T> {
-    /// The next message; `None` at the end. Cancelling it loses nothing.
+    /// The next message; `None` at the end. Cancel safe.
     pub(crate) async fn recv(&mut self) -> Option<T> {
         self.0.recv().await.ok()
     }

@@ -1,5 +1,5 @@
-//! The process that does to the parts of a resource what an event asks for: it stands where a script of the user would, with the same events, exit
-//! codes and environment. So it is ended when it takes too long, and nothing that hangs in it hangs hastmon.
+//! The helper process that applies a hook to the parts of a resource. It takes the place of a user's script, with the
+//! same events, exit codes and environment. It is therefore killed on timeout, and a hanging part cannot hang hastmon.
 
 mod stopping;
 
@@ -24,49 +24,51 @@ pub(crate) use self::stopping::StopOptions;
 use crate::os::{process::self_program, title};
 use crate::script::file::why_not_started;
 
-/// The title of this process, exactly, which nothing else has.
+/// The exact title of this process, which no other process has.
 pub const TITLE: &str = "hastmon parts";
-/// The variable that has the time limit of a call, in seconds; for scripts, too.
+/// The environment variable with the hook's timeout in seconds. Scripts get it too.
 pub(crate) const TIMEOUT: &str = "HASTMON_TIMEOUT";
-/// The variable that has the name of this node; for scripts, too.
+/// The environment variable with this node's name. Scripts get it too.
 pub(crate) const NODE: &str = "HASTMON_NODE";
-/// Where nobody says how long a call may take: as long as `status_timeout` by default.
+/// The timeout if none is given.
 const USUAL_TIMEOUT: Duration = Duration::from_secs(10);
-/// This share of the time limit of a call is for the parts, in per cent; the rest is for saying what went wrong before the call is ended.
+/// The percentage of the timeout that the parts may use. The rest is for reporting errors before the hook is killed.
 const SHARE: u32 = 90;
 
-/// In place of an event: the process is to become a program, which the other words name.
+/// A pseudo-event: replace this process with the program named by the other arguments.
 const LAUNCH: &str = "launch";
-/// What it exits with when it cannot, as a shell does.
+/// The exit code if the program cannot be launched, as in a shell.
 const NOT_LAUNCHED: u8 = 127;
-/// The variables that are about the call, and not for the program. Its messages may be in any language.
+/// The variables that concern only the hook run, and are removed for a launched program. Its messages may be in any
+/// language.
 const OF_THE_CALL: [&str; 5] = [VARIABLE, TIMEOUT, "HASTMON_EVENT", "HASTMON_REASON", "LC_ALL"];
 
-/// The event that asks whether they could work on this node. No script hears of it.
+/// The event that checks whether the parts could work on this node. Scripts never receive it.
 pub(crate) const CHECK: &str = "check";
 /// Follows the resource's name in a [`CHECK`] of parts that are not in use yet. Likely mistakes count as faults then.
 pub(crate) const NEW: &str = "new";
-/// The event that follows a trial. No script hears of it, either.
+/// The event that follows a test run. Scripts never receive it.
 pub(crate) const AFTER_TRIAL: &str = "after-trial";
-/// In place of an event: room is to be kept for what programs print. Resources follow, each with how many programs it has. Those are printed that lack it.
+/// A pseudo-event: reserve space for program output. The arguments are resources, each with its number of programs.
+/// Resources that lack space are printed.
 pub(crate) const ROOM: &str = "room";
-/// The event of a change of role. The new one is its last word.
+/// The event of a role change. Its last argument is the new role.
 const ROLE: &str = "role";
-/// What `status` exits with when only some of the resource runs, or nobody can tell.
+/// The exit code of `status` if the resource runs only in part, or its state is unknown.
 const CANNOT_TELL: u8 = 2;
 
-/// The command that takes the place of a script. The event and what belongs to it follow as arguments. The parts are none, which everybody would see in
-/// ps(1): they may have secrets.
+/// The command that takes the place of a script. The caller appends the event and its arguments. The parts are passed
+/// in the environment, because they may contain secrets and ps(1) shows arguments.
 ///
 /// # Errors
-/// This program cannot be started again.
+/// Fails if this program's executable cannot be found.
 pub(crate) fn command(parts: &[Part]) -> io::Result<Command> {
     let mut command = Command::new(self_program()?);
     command.arg0(TITLE).env(VARIABLE, serde_json::to_string(parts)?);
     Ok(command)
 }
 
-/// What a program of a resource is started by.
+/// The command that launches a program of a resource.
 fn launcher() -> io::Result<Command> {
     let mut command = Command::new(self_program()?);
     command.arg0(TITLE).arg(LAUNCH);
@@ -74,7 +76,7 @@ fn launcher() -> io::Result<Command> {
     Ok(command)
 }
 
-/// Does what the arguments say, and ends as a script does.
+/// The main function of the helper. Handles the event in the arguments, and exits as a script would.
 #[must_use]
 pub fn main() -> ExitCode {
     title::set_short_name();
@@ -118,7 +120,7 @@ pub fn main() -> ExitCode {
     }
 }
 
-/// Those of these resources of which a program cannot print, or soon could not.
+/// The resources in `words` with a program that has no space for its output, or soon will not.
 fn lack_room(words: &[String]) -> impl Iterator<Item = &String> {
     let pairs = words.chunks_exact(2).filter_map(|pair| Some((pair.first()?, pair.last()?.parse::<usize>().ok()?)));
     let has_room = |resource: &str, number| process::keep_room(Owner { resource, node: "", number }).is_ok();
@@ -127,10 +129,10 @@ fn lack_room(words: &[String]) -> impl Iterator<Item = &String> {
         .map(|pair| pair.0)
 }
 
-/// The parts as they can be used on this node. `words`: what follows the event, the name of the resource first.
+/// Builds the runnable parts for this node. `words` are the arguments after the event, starting with the resource name.
 ///
 /// # Errors
-/// One of them can never be used.
+/// Fails if a part can never be used.
 pub(crate) fn named(parts: &[Part], node: &str, words: &[String]) -> Result<Vec<Named>, String> {
     named_with(parts, node, words, StopOptions::default())
 }
@@ -185,17 +187,17 @@ fn journal_key(at: usize, line: &str) -> String {
     format!("{}-{:08x}", at + 1, u32::from_be_bytes([a, b, c, d]))
 }
 
-/// What keeps a part from working on this node.
+/// Why a part cannot work on this node.
 pub(crate) struct Fault {
-    /// The part, as it stands in the file.
+    /// The part, as written in the configuration.
     pub(crate) part: String,
-    /// In words, with what to do.
+    /// The reason, with advice.
     pub(crate) why: String,
-    /// A part before it may see to that when it is started.
+    /// An earlier part may fix this fault when it is started.
     pub(crate) may_go: bool,
 }
 
-/// Looks at each part, and changes nothing. `named`: the same parts as they can be used here.
+/// Checks each part without changing anything. `named` are the same parts in runnable form.
 pub(crate) fn faults(parts: &[Part], named: &[Named]) -> Vec<Fault> {
     faults_by(parts, named, |part| part.check())
 }
@@ -204,7 +206,7 @@ fn faults_by(parts: &[Part], named: &[Named], check: fn(&dyn hastmon_parts::Part
     let (mut found, mut may_come) = (Vec::new(), false);
     for (at, (part, named)) in parts.iter().zip(named).enumerate() {
         let before = parts.get(..at).unwrap_or_default();
-        // An agent asks for the files of its service as well, and those may be on a disk that is mounted before it.
+        // An agent also checks the files of its service, which may be on a disk that an earlier part mounts.
         let may_go = may_come || (at > 0 && matches!(part, Part::Ocf { .. }));
         let fault = match part {
             Part::Process(words) => {
@@ -219,25 +221,26 @@ fn faults_by(parts: &[Part], named: &[Named], check: fn(&dyn hastmon_parts::Part
             why: part.without_secrets(&why),
             may_go,
         }));
-        // A script or an agent may bring what those behind it need: a volume group, a replicated disk.
+        // A script or an agent may provide what later parts need, such as a volume group or a replicated disk.
         may_come |= matches!(part, Part::Exec(_) | Part::Ocf { .. });
     }
     found
 }
 
-/// What is wrong with a part on a node where those before it do not run, and whether they may see to that.
+/// The fault of a part on a node where the earlier parts are not running, and whether they may fix it.
 fn without_those_before(
     part: &Part,
     as_it_is: &dyn hastmon_parts::Part,
     before: &[Part],
     why: String,
 ) -> (String, bool) {
-    // It may bring the interface of a tunnel or an encrypted disk, but not what a package or an administrator has to.
+    // A unit may provide a tunnel interface or an encrypted disk, but not what a package or an administrator must
+    // install.
     let has_unit = before.iter().any(|part| matches!(part, Part::Unit(_)));
     let Part::Filesystem { device, directory, kind, options } = part else {
         return (why, has_unit && matches!(part, Part::Address { .. }));
     };
-    // This looks at fstab(5) alone, which no part changes.
+    // This checks only fstab(5), which no part changes.
     if let Err(why) = as_it_is.take_charge() {
         return (why, false);
     }
@@ -249,12 +252,13 @@ fn without_those_before(
         let mounts = |part: &Part| matches!(part, Part::Unit(name) if name.ends_with(".mount"));
         return (why, before.iter().any(mounts));
     };
-    // Its directory is on the other one: what else is wrong shows when it is looked at as if it were to be mounted there.
+    // The directory is on an earlier file system. Check for other faults as if this one were mounted at that mount
+    // point.
     let elsewhere = Filesystem::new(device.clone(), around.into(), kind.clone(), options.clone());
     elsewhere.check().map_or_else(|why| (why, device_may_come), |()| (why, true))
 }
 
-/// What keeps a program from being started.
+/// Why a program cannot be started.
 fn program_fault(words: &[String]) -> Option<String> {
     let path = words.first()?;
     match std::fs::metadata(path) {
@@ -275,7 +279,7 @@ pub(crate) fn is_on_any(parts: &[Part], path: &str) -> bool {
     parts.iter().any(|part| mount_point_around(part, path).is_some())
 }
 
-/// Where a part mounts a file system that has this path.
+/// The mount point of `part`, if it is a file system that contains `path`.
 fn mount_point_around<'p>(part: &'p Part, path: &str) -> Option<&'p str> {
     match part {
         Part::Filesystem { directory, .. } if Path::new(path).starts_with(directory) => Some(directory),
@@ -291,7 +295,8 @@ pub(crate) fn without_secrets(parts: &[Part], message: &str) -> String {
     name + &parts.iter().fold(rest, |rest, part| part.without_secrets(&rest))
 }
 
-/// Exit codes are those of scripts. `role`: the new one, when that is the event.
+/// Applies an event to the parts, and returns an exit code as a script would. `role` is the new role, for a role
+/// change.
 fn act(
     event: &str,
     (written, parts): (&[Part], &[Named]),
@@ -319,7 +324,7 @@ fn act(
     } else {
         let charge = |part: &dyn hastmon_parts::Part| match role {
             None => Ok(()),
-            // In this role nothing is done by itself, so administrators may.
+            // In the role init hastmon does nothing by itself, so administrators may control the part.
             Some(role) if role == Role::Init.as_str() => part.release(),
             Some(_) => part.take_charge(),
         };
@@ -368,7 +373,7 @@ mod tests {
         assert_eq!([with_one, after], [[State::Runs, State::Stopped], [State::Runs, State::Stopped]]);
     }
 
-    /// Whether each part that cannot work here may with those before it.
+    /// For each faulty part, whether an earlier part may fix it.
     fn may_go(parts: &[Part]) -> Vec<(String, bool)> {
         let named = named(parts, "", &["res".to_owned()]).unwrap();
         faults(parts, &named).into_iter().map(|fault| (fault.part, fault.may_go)).collect()
@@ -393,7 +398,7 @@ mod tests {
             (filesystem(&disk, &below, None), Some(true)),
             (filesystem(&below, &other, Some("none")), Some(true)),
             (filesystem(&disk, &other, None), None),
-            // Mistakes: no part before them helps.
+            // Real mistakes, which no earlier part can fix.
             (filesystem("/dev/none", &below, None), Some(false)),
             (filesystem("/dev/none", &other, None), Some(false)),
             (filesystem(&disk, &format!("{other}/db"), None), Some(false)),
@@ -401,7 +406,7 @@ mod tests {
         ] {
             let expected: Vec<_> = expected.map(|may_go| (second.to_string(), may_go)).into_iter().collect();
             assert_eq!(may_go(&[first.clone(), second.clone()]), expected);
-            // What is mounted later brings nothing.
+            // A file system that is mounted later does not help.
             let alone = expected.iter().map(|(part, _)| (part.clone(), false)).collect::<Vec<_>>();
             assert_eq!(may_go(&[second, first.clone()]), alone);
         }

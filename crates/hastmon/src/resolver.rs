@@ -1,5 +1,5 @@
-//! Looks names up without ever holding up a loop, and remembers what it found. A name service that hangs holds up one look-up for
-//! each name, not one for each question; and none at all for a name that it has once known.
+//! Resolves host names without blocking the loop, and caches the results. A hanging name service blocks one lookup per
+//! name, not one per request, and delays nothing for a name that was resolved before.
 
 use std::cell::RefCell;
 use std::collections::HashMap;
@@ -13,17 +13,17 @@ use tokio::sync::{Semaphore, watch};
 
 use crate::os::{clock, thread};
 
-/// What was found is looked up again after this time: an administrator who moves a name does not want to wait.
+/// How long a result stays fresh. It is short, so that a moved name takes effect soon.
 const FRESH_FOR: Duration = Duration::from_secs(15);
-/// The daemon looks so often whether a name is due; one that has no address is looked up every time.
+/// The interval at which the daemon checks for names that are due. A name without an address is looked up every time.
 pub(crate) const LOOK_EVERY: Duration = Duration::from_secs(5);
-/// Look-ups at once, each in a thread of its own that may hang. Names of different zones hang independently of each other.
+/// The maximum number of simultaneous lookups, each in its own thread. Names in different zones hang independently.
 const MAX_AT_ONCE: usize = 4;
 
-/// The addresses of a name, or why there are none; in words, with the name.
+/// The addresses of a name, or an error text that includes the name.
 pub(crate) type Answer = Result<Vec<IpAddr>, String>;
 
-/// Shared by all tasks of a process.
+/// A caching resolver, shared by all tasks of a process.
 #[derive(Clone, Debug)]
 pub(crate) struct Resolver {
     names: Rc<RefCell<HashMap<String, Entry>>>,
@@ -32,11 +32,11 @@ pub(crate) struct Resolver {
 
 #[derive(Debug, Default)]
 struct Entry {
-    /// The look-up that is under way.
+    /// The lookup in progress.
     pending: Option<watch::Receiver<Option<Answer>>>,
-    /// The last answer that had addresses: better than none when the name service is down or slow.
+    /// The last successful result. It is used while the name service is down or slow.
     good: Option<Good>,
-    /// Somebody waits in [`Resolver::refresh`].
+    /// A caller is waiting in [`Resolver::refresh`].
     is_refreshed: bool,
 }
 
@@ -44,7 +44,7 @@ struct Entry {
 struct Good {
     addresses: Vec<IpAddr>,
     fresh_until: Instant,
-    /// [`Resolver::refresh`] has said it: not what was looked up for a connection.
+    /// [`Resolver::refresh`] has returned this result. Not yet so after a lookup for a connection.
     is_told: bool,
 }
 
@@ -59,7 +59,8 @@ impl Resolver {
         Self { names: Rc::default(), turns: Rc::new(Semaphore::new(MAX_AT_ONCE)) }
     }
 
-    /// One that has heard what names stood for. That is used until the name service says something else, which it is asked as soon as somebody needs them.
+    /// Creates a resolver with saved addresses. They are used until the name service, which is asked on first use,
+    /// returns others.
     pub(crate) fn knowing(names: &Names) -> Self {
         let entry = |addresses: &[IpAddr]| {
             let good = Good { addresses: addresses.to_vec(), fresh_until: clock::now(), is_told: true };
@@ -69,15 +70,16 @@ impl Resolver {
         Self { names: Rc::new(RefCell::new(known.collect())), ..Self::new() }
     }
 
-    /// Whether a name has ever stood for something: then nobody waits for the name service.
+    /// Whether `name` has ever been resolved, so that no lookup needs to be waited for.
     pub(crate) fn knows(&self, name: &str) -> bool {
         self.names.borrow().get(name).is_some_and(|entry| entry.good.is_some())
     }
 
-    /// The addresses of `name`, to connect to. What is known is used at once; when it is old, it is looked up again for the next time.
+    /// The addresses of `name`, for connecting. A cached result is returned at once, and refreshed in the background if
+    /// it is stale.
     ///
     /// # Errors
-    /// The name has no address, and had none before.
+    /// Fails if the name has no address and never had one.
     pub(crate) async fn lookup(&self, name: &str) -> Answer {
         let (known, is_fresh) = {
             let names = self.names.borrow();
@@ -95,7 +97,8 @@ impl Resolver {
         }
     }
 
-    /// Looks `name` up when that is due; `None` when it is not, or is under way already. What was found for a connection meanwhile is told here, too.
+    /// Looks `name` up if that is due. Returns `None` if it is not due or already being refreshed. Also returns, once,
+    /// a result that was found for a connection meanwhile.
     pub(crate) async fn refresh(&self, name: &str) -> Option<Answer> {
         if let Some(entry) = self.names.borrow_mut().get_mut(name) {
             if entry.is_refreshed {
@@ -121,7 +124,7 @@ impl Resolver {
         self.names.borrow_mut().get_mut(name).map(what);
     }
 
-    /// Whatever is known is old from now on: the administrator has changed something.
+    /// Marks all cached results as stale, for example at a reload.
     pub(crate) fn expire(&self) {
         for entry in self.names.borrow_mut().values_mut() {
             if let Some(good) = &mut entry.good {
@@ -135,7 +138,7 @@ impl Resolver {
         found.unwrap_or_else(|| Err(format!("looking up {name} was cut short")))
     }
 
-    /// The look-up that is under way, or a new one. It goes on when nobody waits for it any more.
+    /// The lookup in progress, or a new one. It continues even if no caller waits any more.
     fn start(&self, name: &str) -> watch::Receiver<Option<Answer>> {
         let mut names = self.names.borrow_mut();
         let entry = names.entry(name.to_string()).or_default();
@@ -146,7 +149,7 @@ impl Resolver {
         entry.pending = Some(pending.clone());
         let (this, name) = (self.clone(), name.to_string());
         tokio::task::spawn_local(async move {
-            // Never closed.
+            // The semaphore is never closed.
             let turn = this.turns.acquire().await;
             let answer = look_up(&name).await;
             drop(turn);
@@ -157,7 +160,7 @@ impl Resolver {
                     entry.good = Some(Good { addresses: addresses.clone(), fresh_until, is_told: false });
                 }
             });
-            // Nobody may be waiting any more.
+            // All callers may have stopped waiting.
             let _ = sender.send(Some(answer));
         });
         pending
@@ -166,7 +169,7 @@ impl Resolver {
 
 async fn look_up(name: &str) -> Answer {
     let wanted = name.to_string();
-    // Once for the thread, once for the look-up.
+    // Flatten the two errors: one from the thread, and one from the lookup.
     match thread::run("look-up", move || (wanted.as_str(), 0).to_socket_addrs()).await.and_then(|found| found) {
         Err(error) => Err(format!("cannot find the address of {name}: {error}")),
         Ok(found) => {
@@ -188,7 +191,7 @@ mod tests {
         tokio::task::LocalSet::new().block_on(&runtime, work)
     }
 
-    /// It was told so by somebody else.
+    /// A resolver with a saved address for `name`.
     fn knows(name: &str) -> Resolver {
         let mut names = Names::default();
         names.insert(name.to_string(), vec![OLD]);

@@ -1,5 +1,5 @@
-//! One call of a script, whoever makes it: its command and environment, what it prints, and how it has ended. Decides neither when it is called nor for how
-//! long.
+//! One run of a script: its command and environment, its output, and its exit. The caller decides when it runs and for
+//! how long.
 
 pub(crate) mod adopted;
 pub(crate) mod errand;
@@ -20,10 +20,11 @@ use tokio::process::{Child, Command};
 pub(crate) use self::file::why_not_started;
 use crate::parts;
 
-/// The script of a resource with its environment, without arguments: in a process group of its own, with nothing to read.
+/// The command for a resource's script with its environment, without arguments. It gets its own process group and no
+/// input.
 ///
 /// # Errors
-/// This program cannot be started again, which handles the parts of a resource.
+/// Fails if the resource has parts and this program's executable cannot be found.
 pub(crate) fn prepare(
     (exec, name, inherit_locale): (&Program, &str, bool),
     node: &str,
@@ -53,12 +54,12 @@ pub(crate) fn locale(inherit: bool) -> Option<(&'static str, &'static str)> {
     (!inherit).then_some(("LC_ALL", "C"))
 }
 
-/// How a process has ended that was waited for.
+/// Converts the result of waiting for a process.
 pub(crate) fn how_ended(seen: io::Result<ExitStatus>) -> Exit {
     seen.map_or_else(|error| Exit::NotStarted(format!("its end cannot be seen: {error}")), exit_of)
 }
 
-/// How a process has ended.
+/// Converts an exit status.
 pub(crate) fn exit_of(status: ExitStatus) -> Exit {
     use std::os::unix::process::ExitStatusExt;
     match (status.code(), status.signal()) {
@@ -68,7 +69,7 @@ pub(crate) fn exit_of(status: ExitStatus) -> Exit {
     }
 }
 
-/// The process group of a call that has not been waited for.
+/// The process group of a child that has not been reaped.
 pub(crate) fn group_of(child: &Child) -> Option<Pid> {
     Pid::from_raw(child.id()?.cast_signed())
 }

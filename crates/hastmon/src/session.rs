@@ -1,17 +1,20 @@
-//! A session of protocol 1: one connection for a pair of nodes and a resource, kept open, on which both sides say what they like when they
-//! like, in lists. With a key everything is encrypted and authenticated (`noise.rs`). Carries lists; never looks into them but for `noise`,
-//! `errmsg`, and `resource` of the first message. Sets no time limits: whoever calls does.
+//! A protocol 1 session: one long-lived connection between two nodes, on which both sides send lists at any time. With
+//! a key, everything is encrypted and authenticated (`secure/noise.rs`). This module reads only the fields `noise` and
+//! `errmsg`, and `resource` of the first message. The caller sets the timeouts.
 //!
-//! ```text
-//! caller                                        other side
-//!   first message  [+ noise: Noise message 1] ──▶  reads it, decides
-//!                    ◀── the answer, or {noise: Noise message 2 with the answer in it}; or {errmsg} in plain: refused
-//!   {noise: list}, with a key only            ──▶  the caller has the key; empty, or `another`: its file has another one
-//!   {noise: list} or list                    ◀──▶  {noise: list} or list
-//! ```
-//! From an address that the other file does not have, the first message is sent again with a tag ([`hastmon_core::wire::tag`]).
+//! The handshake:
 //!
-//! What is said in plain proves nothing. A refusal, above all, is a reason to log and to try again later, never to change anything.
+//! 1. The client sends its first message, with Noise message 1 in `noise` if it has a key.
+//! 2. The server sends its answer, inside Noise message 2 if it has a key. A refusal is an `errmsg` in plain text.
+//! 3. With a key only, the client sends an encrypted list to prove that it has the key. The list is empty, or has
+//!    `another` if the client is configured with a different secret.
+//! 4. Both sides exchange lists, each wrapped in `noise` if there is a key.
+//!
+//! From an address that the server's configuration does not have, the first message is sent again with a tag
+//! ([`hastmon_core::wire::tag`]).
+//!
+//! Plain text proves nothing. A refusal, in particular, is only a reason to log and to retry later, never to change
+//! anything.
 
 mod noise;
 #[cfg(test)]
@@ -32,52 +35,53 @@ use tokio::net::TcpStream;
 use self::noise::{Cipher, Handshake, NOISE};
 use crate::net::{MessageReader, NetError};
 
-/// The field of a refusal, with its reason in words.
+/// The field that holds the reason of a refusal.
 const REFUSAL: &str = "errmsg";
-/// The field by which a caller says that it has another secret than the one it has just proved to have, which is the one before.
+/// The field by which a client reports that it proved its previous secret, and is configured with a different one.
 const ANOTHER: &str = "another";
-/// What to do, in the word that stands in the file in its short form and within a `key`.
+/// The advice for key errors. `secret` is the keyword both in the short form and inside a `key` block.
 const SAME_SECRET: &str = "give both nodes the same `secret`";
 
-/// Why a session ended or did not come to be.
+/// Why a session ended or could not be established.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum SessionError {
-    /// The connection, or a message that makes no sense.
+    /// A connection error or an invalid message.
     #[error(transparent)]
     Net(#[from] NetError),
-    /// The other side says no. Nothing proves that it was the other side.
+    /// The other side refused the session. The refusal is not authenticated.
     #[error("refused: {}", refusal_text(.0))]
     Refused(List),
-    /// A key here and none there.
+    /// This node has a key, and the peer has none.
     #[error("not keyed: the peer has no key configured for this resource, and here is one: {SAME_SECRET}")]
     PeerNotKeyed,
-    /// A key there and none here.
+    /// The peer has a key, and this node has none.
     #[error("the peer uses a key for this resource, here none is configured: {SAME_SECRET}")]
     NotKeyedHere,
-    /// A message that was not made for this place with this key.
+    /// A message was not encrypted with this key for this position in the session.
     #[error("the keys differ, or somebody has changed the message: {SAME_SECRET}")]
     Mismatch,
-    /// The caller was given an answer that only the right key opens, and hung up. One with another secret says so first.
+    /// The client got an answer that only the right key opens, and disconnected. A client with another secret would
+    /// have said so first.
     #[error(
         "the peer has hung up before it has proved that it has the key: as a rule it has waited too long for this node"
     )]
     Unproven,
-    /// As many messages as one session may have.
+    /// The session has reached its message limit.
     #[error("the session has carried as many messages as it may, and a new one is due")]
     Exhausted,
-    /// A way of a link does not work, and another one does.
+    /// This network path timed out, while another path of the link still works.
     #[error("no answer for {} s", LATE.as_secs())]
     Late,
-    /// It is told more than it hears.
+    /// The peer reads more slowly than messages are sent to it.
     #[error("it does not read what is sent to it")]
     Behind,
-    /// The other side does not keep to what makes several ways one link.
+    /// The peer violates the multipath protocol.
     #[error(transparent)]
     Fault(#[from] Fault),
-    /// It has ended already, with another error.
+    /// The session has already ended with another error.
     #[error("the session is over")]
     Over,
-    /// The encryption itself, most likely for want of random numbers.
+    /// The encryption itself failed, most likely for lack of random numbers.
     #[error("the encryption failed: {0}")]
     Noise(snow::Error),
 }
@@ -97,7 +101,7 @@ impl SessionError {
         }
     }
 
-    /// What the other side is told of it, in its own terms.
+    /// The error text for the peer, phrased from its point of view.
     const fn for_the_peer(&self) -> Option<&'static str> {
         match self {
             Self::PeerNotKeyed => {
@@ -127,16 +131,16 @@ impl<S> fmt::Debug for Session<S> {
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> Session<S> {
-    /// Says `hello` on a new connection and hears the answer. With a key, the answer and all that follows come from somebody who has it,
-    /// and who has seen `hello` as it was sent; `hello` must name its `resource`.
+    /// Sends `hello` on a new connection and receives the answer. With a key, the answer and all later messages come
+    /// from a peer that has the key and has seen `hello` unchanged. `hello` must then name its `resource`.
     ///
     /// # Errors
-    /// [`SessionError::Refused`] when the answer has an `errmsg`; with a key, what [`SessionError`] says of keys.
+    /// [`SessionError::Refused`] if the answer has an `errmsg`. With a key, also the key errors of [`SessionError`].
     pub(crate) async fn open(stream: S, hello: List, key: Option<&Key>) -> Result<(Self, List), SessionError> {
         Self::begin(stream, hello, key, false).await
     }
 
-    /// The same with a [`tag`], for a node that does not know the address of this one.
+    /// Like `open`, with a [`tag`], for a peer that does not know this node's address.
     ///
     /// # Errors
     /// As for [`open`](Self::open).
@@ -156,12 +160,13 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Session<S> {
         Ok((Self { open: Some(open), theirs: Theirs::Same }, answer))
     }
 
-    /// Answers `first`, the first message of a connection (of version 1; [`MessageReader`] has taken no byte beyond it). With a key, this waits
-    /// until the other side has proved that it has it: whoever replays a recording gets an answer it cannot read, and no session.
-    /// Until this returns, `first` is a claim of anybody: nothing may be changed because of it.
+    /// Answers `first`, the first message of a version 1 connection; [`MessageReader`] must have read no byte beyond
+    /// it. With a key, this waits until the client has proved that it has the key, so a replay gets only an unreadable
+    /// answer and no session. Until this returns, `first` is unauthenticated and must not change anything.
     ///
     /// # Errors
-    /// The connection breaks, or what [`SessionError`] says of keys; the other side has been told, as far as it can be.
+    /// Fails if the connection breaks, or with a key error of [`SessionError`]. The client is told of the error if
+    /// possible.
     pub(crate) async fn answer(stream: S, first: &List, answer: List, key: Option<&Key>) -> Result<Self, SessionError> {
         let mut open = Open::new(stream);
         let sealed = match (key, first.fields().get(NOISE).is_some(), first.u8s(NOISE)) {
@@ -185,12 +190,12 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Session<S> {
         Ok(Self { open: Some(open), theirs })
     }
 
-    /// Which secret the caller has, at the side that was called.
+    /// On the server side: which secret the client has.
     pub(crate) const fn theirs(&self) -> Theirs {
         self.theirs
     }
 
-    /// Says nothing more, and waits until the other side has read everything and hangs up.
+    /// Stops sending, and waits until the peer has read everything and closes the connection.
     pub(crate) async fn close(self) {
         if let Some(mut open) = self.open
             && open.stream.shutdown().await.is_ok()
@@ -199,19 +204,20 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Session<S> {
         }
     }
 
-    /// The next list. Cancelling it loses nothing.
+    /// Receives the next list. Cancel safe.
     ///
     /// # Errors
-    /// Any of them ends the session.
+    /// Any error ends the session.
     pub(crate) async fn recv(&mut self) -> Result<List, SessionError> {
         let received = self.open.as_mut().ok_or(SessionError::Over)?.recv().await;
         received.inspect_err(|_| self.open = None)
     }
 
-    /// Sends a list. When this is cancelled, what is left of a message that was begun goes out before the next one.
+    /// Sends a list. If this is cancelled, the rest of a partly sent message goes out before the next one.
     ///
     /// # Errors
-    /// Any of them ends the session, but for a list above [`PLAINTEXT_LIMIT`](frame::PLAINTEXT_LIMIT), of which nothing is sent.
+    /// Any error ends the session, except for a list above [`PLAINTEXT_LIMIT`](frame::PLAINTEXT_LIMIT), of which
+    /// nothing is sent.
     pub(crate) async fn send(&mut self, list: &List) -> Result<(), SessionError> {
         noise::fitting(list)?;
         let sent = self.open.as_mut().ok_or(SessionError::Over)?.send(list).await;
@@ -219,7 +225,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Session<S> {
     }
 }
 
-/// What the first sealed list of a caller shows: whoever can seal it has the secret of that cipher.
+/// Verifies the client's first encrypted list. The cipher that opens it shows which secret the client has.
 fn proved(ciphers: Vec<Cipher>, proof: &List) -> Result<(Cipher, Theirs), SessionError> {
     let mut refused = SessionError::Mismatch;
     for (mut cipher, theirs) in ciphers.into_iter().zip([Theirs::Same, Theirs::Former]) {
@@ -232,10 +238,10 @@ fn proved(ciphers: Vec<Cipher>, proof: &List) -> Result<(Cipher, Theirs), Sessio
     Err(refused)
 }
 
-/// Refuses the first message of a connection, with an `errmsg` in plain, and closes it.
+/// Refuses the first message of a connection with a plain-text `errmsg`, and closes the connection.
 ///
 /// # Errors
-/// The connection breaks first.
+/// Fails if the connection breaks first.
 pub(crate) async fn refuse(stream: impl AsyncRead + AsyncWrite + Unpin, refusal: List) -> Result<(), SessionError> {
     let mut open = Open::new(stream);
     open.put(&refusal).await?;
@@ -246,9 +252,9 @@ pub(crate) async fn refuse(stream: impl AsyncRead + AsyncWrite + Unpin, refusal:
 struct Open<S> {
     stream: S,
     reader: MessageReader,
-    /// `None`: everything is said in plain.
+    /// The cipher; `None` if the session is not encrypted.
     cipher: Option<Cipher>,
-    /// The rest of a message that was begun.
+    /// The unsent rest of a partly sent message.
     unsent: Vec<u8>,
 }
 
@@ -283,10 +289,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Open<S> {
         Ok(answer)
     }
 
-    /// Tells the other side of an error in the handshake, so that its administrator reads of it as well.
+    /// Reports a handshake error to the peer, so that its administrator sees it too.
     async fn or_tell<T>(&mut self, result: Result<T, SessionError>) -> Result<T, SessionError> {
         if let Some(why) = result.as_ref().err().and_then(SessionError::for_the_peer) {
-            // The error is what counts, whether the other side hears of it or not.
+            // Return the original error, whether or not the peer receives it.
             let _ = self.put(&List::new().with_str(REFUSAL, &SECRETS_DIFFER.add_to(why))).await;
             let _ = self.stream.shutdown().await;
         }
@@ -302,7 +308,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Open<S> {
     }
 
     async fn send(&mut self, list: &List) -> Result<(), SessionError> {
-        // Before the counter of the cipher moves on: what is sealed is sent.
+        // Flush before the cipher's counter advances, so that every encrypted message is really sent.
         self.flush().await?;
         match &mut self.cipher {
             None => self.put(list).await,
@@ -313,7 +319,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Open<S> {
         }
     }
 
-    /// Sends a list as it is.
+    /// Sends a list without encrypting it.
     async fn put(&mut self, list: &List) -> Result<(), SessionError> {
         self.unsent.extend(frame::encode(Version::V1, list, NETWORK_LIMIT).map_err(NetError::from)?);
         self.flush().await

@@ -1,9 +1,9 @@
-//! The recorded votes: a small file for each resource in the state directory; beside them what is known of pauses, and of names. Keeps and finds records;
-//! never decides whom a vote binds.
+//! The state directory: one small vote record per resource, plus the pause records and the cached host names. This
+//! module stores and reads records, and makes no voting decisions.
 //!
-//! A record is written under another name, synced, and renamed into its place; then the directory is synced. Whatever happens at whatever
-//! instruction, the file is the old or the new one, whole. Anything else that is found there is an error, and the caller must take it for
-//! the longest vote that there may have been.
+//! A record is written under another name, synced and renamed into place, and then the directory is synced. After a
+//! crash at any point, the file is either the complete old or the complete new one. Anything else is an error, which
+//! the caller must treat as the longest vote that may have been given.
 
 pub(crate) mod writer;
 
@@ -23,29 +23,29 @@ use crate::os::file::open_own;
 use crate::os::pidfile::{Pidfile, PidfileError};
 use crate::os::sysexits;
 
-/// Only the daemon reads the votes, or writes them: who can write a vote can have two primaries.
+/// Only the daemon may read or write votes. Anyone who can write a vote can cause two primaries.
 const DIRECTORY_MODE: u32 = 0o700;
-/// Others may not write there.
+/// The mode bits that let other users write, which the directory must not have.
 const WRITABLE_BY_OTHERS: u32 = 0o022;
-/// The lock of the directory, in it. No vote has this name.
+/// The name of the directory's lock file. No vote record has this name.
 const LOCK: &str = "lock";
-/// Before the name of the resource in the name of its file.
+/// The prefix of a vote record's file name.
 const PREFIX: &str = "vote.";
-/// The same for what is known of its pause.
+/// The prefix of a pause record's file name.
 const PAUSE_PREFIX: &str = "pause.";
-/// What the names of the configuration stand for.
+/// The file with the cached addresses of the configured host names.
 const NAMES: &str = "names";
-/// The file by which it is tried whether there is room. It is gone at once.
+/// The temporary file used to test for free space.
 const TRIAL: &str = "room~";
-/// With fewer blocks that are free it is tried: a record takes one, and its name may take another.
+/// With fewer free blocks than this, a test write is made. A record takes one block, and its name may take another.
 const LEAST_BLOCKS: u64 = 4;
-/// After the name of a file that is being written. No name of a resource ends so.
+/// The suffix of a file that is being written. No encoded resource name ends with it.
 const UNFINISHED: &str = "~";
 
-/// Why a vote cannot be kept or found.
+/// Why a record cannot be stored or read.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum StoreError {
-    /// Two daemons would forget each other's votes.
+    /// Another daemon uses the directory. Two daemons would overwrite each other's votes.
     #[error(
         "hastmon runs here already, pid: {}: hastmonctl status shows what it does. It uses the state directory {}; a second one beside it needs \
          another one (-s)",
@@ -54,43 +54,43 @@ pub(crate) enum StoreError {
     Held {
         /// The state directory.
         directory: PathBuf,
-        /// Who uses it, when that is known.
+        /// The pid of the other daemon, if known.
         pid: Option<u32>,
     },
-    /// Something else has the name of the directory.
+    /// The path exists and is not a directory.
     #[error("{} is not a directory, and votes are to be kept there: remove it, or name another directory with -s", .0.display())]
     NotADirectory(PathBuf),
-    /// Others could write votes there.
+    /// Other users could write votes to the directory.
     #[error("others may write to the state directory {}, and so make two primaries: take that right from them (chmod 700), or name another directory with -s", .0.display())]
     Insecure(PathBuf),
-    /// Something else has the name of the lock.
+    /// The lock's path holds something other than a lock.
     #[error("{} is not the lock of a state directory (a plain file with the pid of a hastmon): remove it, or name another directory with -s", .0.display())]
     NotALock(PathBuf),
-    /// The system refuses a step.
+    /// A system call failed.
     #[error("cannot {step} {}: {source}; {}", path.display(), advice(source))]
     Io {
-        /// What was tried: open, write...
+        /// The operation that failed, such as open or write.
         step: &'static str,
-        /// On what.
+        /// The file or directory.
         path: PathBuf,
-        /// Why not.
+        /// The underlying error.
         source: io::Error,
     },
-    /// There is a record, and it does not say whom the vote binds.
+    /// A vote record exists but cannot be parsed.
     #[error("the recorded vote in {} makes no sense: {source}", path.display())]
     Damaged {
         /// The file.
         path: PathBuf,
-        /// What is wrong with it.
+        /// The parse error.
         source: RecordError,
     },
-    /// What is known of a pause makes no sense. The resource takes up the role of the configuration; its votes are not touched by that.
+    /// A pause record cannot be parsed. The resource takes its configured role, and its votes are not affected.
     #[error("the record of a pause in {} is damaged and was not used: see with hastmonctl status whether the resource is paused elsewhere", .0.display())]
     DamagedPause(PathBuf),
     /// The name of the holder is longer than any configuration allows.
     #[error("a vote for a node with so long a name is not recorded")]
     TooLong,
-    /// The disk does not keep up.
+    /// Too many writes are queued for the disk.
     #[error("too many votes wait to be written: is the disk of the state directory slow?")]
     Busy,
 }
@@ -105,7 +105,7 @@ impl StoreError {
     }
 }
 
-/// The daemon that uses a state directory.
+/// The pid of the daemon that uses a state directory.
 pub(crate) fn used_by(directory: &Path) -> Option<u32> {
     Pidfile::found(&directory.join(LOCK)).filter(|found| found.is_held).map(|found| found.pid)
 }
@@ -119,7 +119,7 @@ pub(crate) fn check_lock(directory: &Path) -> Result<(), StoreError> {
     if Pidfile::is_in_the_way(&path) { Err(StoreError::NotALock(path)) } else { Ok(()) }
 }
 
-/// What the administrator can do about it.
+/// Advice for the administrator about `error`.
 fn advice(error: &io::Error) -> &'static str {
     match error.kind() {
         io::ErrorKind::NotFound => "create the directory in which it is to be, or name another state directory with -s",
@@ -139,7 +139,7 @@ fn advice(error: &io::Error) -> &'static str {
 pub(crate) struct Store {
     /// Absolute, since the daemon leaves its directory.
     directory: PathBuf,
-    /// To sync the names in it.
+    /// The open directory, for syncing its entries.
     handle: File,
     _lock: Pidfile,
 }
@@ -173,10 +173,11 @@ impl Store {
         &self.directory
     }
 
-    /// The recorded vote of a resource; `None` when there is none.
+    /// The recorded vote of a resource; `None` if there is none.
     ///
     /// # Errors
-    /// There may be one. One that is [`Damaged`](StoreError::Damaged) stays so: act as if the longest vote were there. Others may be read later.
+    /// A vote may exist. A [`Damaged`](StoreError::Damaged) record stays damaged, so assume the longest possible vote.
+    /// After other errors, the read can be retried.
     pub(crate) fn read(&self, resource: &str) -> Result<Option<Record>, StoreError> {
         let path = self.path(resource);
         let Some(text) = read_file(&path, MAX_TEXT_LEN)? else { return Ok(None) };
@@ -184,23 +185,24 @@ impl Store {
         record.map(Some).map_err(|source| StoreError::Damaged { path, source })
     }
 
-    /// Records the vote of a resource. When it returns, a loss of power does not undo it. After an error the old or the new one may be there.
+    /// Durably records the vote of a resource. After an error, either the old or the new record may be on disk.
     ///
     /// # Errors
-    /// A step fails: the vote must not be given.
+    /// Fails if any step fails. The vote must then not be given.
     pub(crate) fn write(&self, resource: &str, record: &Record) -> Result<(), StoreError> {
         self.replace(&self.path(resource), &record.to_text(), MAX_TEXT_LEN)
     }
 
-    /// Whether a record could be written now, as far as the file system tells. When that says no, it is tried: it may keep room for root.
+    /// Checks whether a record could be written now. If the file system's statistics say no, a test write decides,
+    /// because space may be reserved for root.
     ///
     /// # Errors
-    /// It could not.
+    /// Fails if a record could not be written.
     pub(crate) fn room(&self) -> Result<(), StoreError> {
-        // By its name, as records are written: something else may have been mounted there.
+        // Use the path, as writes do, because something else may have been mounted there.
         let told = rustix::fs::statvfs(&self.directory);
         let told = told.map_err(|error| failed("examine", &self.directory, error.into()))?;
-        // Some file systems count nothing.
+        // Some file systems report no totals.
         let is_full = (told.f_blocks > 0 && told.f_bavail < LEAST_BLOCKS) || (told.f_files > 0 && told.f_ffree == 0);
         if !is_full && !told.f_flag.contains(StatVfsMountFlags::RDONLY) {
             return Ok(());
@@ -219,31 +221,31 @@ impl Store {
         let mut unfinished = path.as_os_str().to_os_string();
         unfinished.push(UNFINISHED);
         let unfinished = PathBuf::from(unfinished);
-        // One that an earlier crash has left is of no use, and neither is what the kernel remembers of it.
+        // Remove a file left by an earlier crash. Neither it nor the kernel's cached state of it is of use.
         remove(&unfinished)?;
         let written = write_synced(&unfinished, text)
             .and_then(|()| fs::rename(&unfinished, path).map_err(|source| failed("rename to", path, source)));
         if written.is_err() {
-            // On a full disk it takes the room that the next one needs.
+            // On a full disk, the leftover would take the space that the next write needs.
             let _ = fs::remove_file(&unfinished);
         }
         written?;
         self.handle.sync_all().map_err(|source| failed("sync", &self.directory, source))
     }
 
-    /// Records what is to be known of the pause of a resource after a restart, as [`write`](Self::write) does.
+    /// Records the pause state of a resource, as [`write`](Self::write) does.
     ///
     /// # Errors
-    /// A step fails.
+    /// Fails if any step fails.
     pub(crate) fn write_pause(&self, resource: &str, text: &str) -> Result<(), StoreError> {
         let path = self.directory.join(PAUSE_PREFIX.to_string() + &file_name(resource));
         self.replace(&path, text, pause::MAX_TEXT_LEN)
     }
 
-    /// All that is recorded of pauses, and what is wrong with the rest. `unix_now_s`: the time of day, in seconds since 1970.
+    /// All pause records, and errors for the damaged ones. `unix_now_s` is the wall-clock time in seconds since 1970.
     ///
     /// # Errors
-    /// The directory, or a file in it, cannot be read: what is paused would be started or stopped.
+    /// Fails if the directory or a file in it cannot be read. A paused resource could otherwise be started or stopped.
     pub(crate) fn read_pauses(&self, unix_now_s: u64) -> Result<(Vec<PauseRecord>, Vec<StoreError>), StoreError> {
         let (mut found, mut damaged) = (Vec::new(), Vec::new());
         let directory = |source| failed("read", &self.directory, source);
@@ -263,15 +265,15 @@ impl Store {
         Ok((found, damaged))
     }
 
-    /// Records what names stand for, as [`write`](Self::write) does.
+    /// Records the cached host names, as [`write`](Self::write) does.
     ///
     /// # Errors
-    /// A step fails.
+    /// Fails if any step fails.
     pub(crate) fn write_names(&self, text: &str) -> Result<(), StoreError> {
         self.replace(&self.directory.join(NAMES), text, names::MAX_TEXT_LEN)
     }
 
-    /// What names stood for; nothing when that is not to be had: the name service knows better.
+    /// The cached host names; empty if they cannot be read, because they can be looked up again.
     pub(crate) fn read_names(&self) -> Names {
         let path = self.directory.join(NAMES);
         let text = match read_file(&path, names::MAX_TEXT_LEN) {
@@ -293,7 +295,7 @@ impl Store {
     }
 }
 
-/// What is in a file, up to a byte more than `limit`; `None`: there is none.
+/// Reads up to one byte more than `limit`; `None` if the file does not exist.
 fn read_file(path: &Path, limit: usize) -> Result<Option<Vec<u8>>, StoreError> {
     let file = match open_own(path, OFlags::RDONLY) {
         Ok(file) => file,
@@ -306,7 +308,7 @@ fn read_file(path: &Path, limit: usize) -> Result<Option<Vec<u8>>, StoreError> {
     Ok(Some(text))
 }
 
-/// Makes the directory, and its name in the one above it last.
+/// Creates the directory, and syncs its parent so that the new entry is durable.
 fn create(directory: &Path) -> Result<(), StoreError> {
     match DirBuilder::new().mode(DIRECTORY_MODE).create(directory) {
         Ok(()) => {
@@ -325,7 +327,7 @@ fn write_synced(path: &Path, text: &str) -> Result<(), StoreError> {
     file.sync_all().map_err(|source| failed("sync", path, source))
 }
 
-/// It may be gone already.
+/// Removes a file that may already be gone.
 fn remove(path: &Path) -> Result<(), StoreError> {
     match fs::remove_file(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(failed("remove", path, error)),

@@ -1,6 +1,6 @@
-//! Running text in lines.
+//! Word wrapping.
 
-/// The lines of at most `width` columns, one at least. A word that is longer has one of its own.
+/// Wraps text into lines of at most `width` columns. Returns at least one line. A longer word gets a line of its own.
 pub(crate) fn wrap(text: &str, width: usize) -> Vec<String> {
     let mut lines: Vec<String> = Vec::new();
     for word in text.split(' ') {

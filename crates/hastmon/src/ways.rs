@@ -1,7 +1,7 @@
-//! A link to another node over several connections, its ways: one to each address of that node. Carries messages over all of them, and calls
-//! again what is lost. Which copy counts, and which way is given up, is decided by [`Link`].
+//! A link to another node over several network paths, one connection for each of its addresses. Sends every message
+//! over all paths, and reconnects lost ones. [`Link`] decides which copy counts and which path is given up.
 //!
-//! With a node that has one address, or is of an earlier version, a link is one session and nothing else.
+//! A link to a node with one address, or with an earlier version, is a single session.
 
 mod call;
 mod joined;
@@ -31,27 +31,31 @@ use crate::os::clock;
 use crate::outbox::{Outbox, Unsent, outbox};
 use crate::session::{Session, SessionError};
 
-/// News of the ways that wait in line; a way that finds it full waits.
+/// The capacity of the path event queue. A path that finds it full waits.
 const MAX_NEWS: usize = 16;
-/// Messages that may wait for a way: all that it has to repeat, and as many new ones. One that is further behind is given up, not waited for.
+/// The maximum number of messages queued for a path: all that it must resend, and as many new ones. A path that is
+/// further behind is dropped.
 const MAX_UNSENT: usize = 2 * MAX_UNHEARD;
-/// A way that is lost is called again after this pause: a node that ends has closed all of them by then, and is not taken for one that has lost a network.
+/// The delay before a lost path is reconnected. An exiting node has closed all paths by then, and is not mistaken for
+/// one that has lost a network.
 const FIRST_PAUSE: Duration = Duration::from_millis(500);
-/// Each further pause is twice as long, up to this one: a network that is off for weeks costs little, and is soon used when it is back.
+/// The limit of the doubling reconnect delay. A network that is down for weeks costs little, and is used soon after it
+/// returns.
 const LONGEST_PAUSE: Duration = Duration::from_secs(2);
 
-/// A connection that is closed waits so long for the other side to read the last words. A node that is dead holds up an exit no longer.
+/// How long a closing connection waits for the peer to read the last messages. A dead peer delays an exit by no more
+/// than this.
 const LINGER: Duration = Duration::from_millis(200);
 
-/// What has come over a link.
+/// An event received on a link.
 #[derive(Debug)]
 pub(crate) enum Heard {
     Message(List),
-    /// One of its ways is lost, or back.
+    /// A path of the link was lost or is back.
     Way(Report),
 }
 
-/// A link that is up.
+/// An established link.
 #[derive(Debug)]
 pub(crate) enum Line {
     One(Session),
@@ -59,10 +63,10 @@ pub(crate) enum Line {
 }
 
 impl Line {
-    /// What comes next. Cancelling it loses nothing.
+    /// Receives the next event. Cancel safe.
     ///
     /// # Errors
-    /// The link is lost.
+    /// Fails if the link is lost.
     pub(crate) async fn recv(&mut self) -> Result<Heard, SessionError> {
         match self {
             Self::One(session) => session.recv().await.map(Heard::Message),
@@ -70,10 +74,10 @@ impl Line {
         }
     }
 
-    /// Says something.
+    /// Sends a message.
     ///
     /// # Errors
-    /// The link is lost.
+    /// Fails if the link is lost.
     pub(crate) async fn send(&mut self, message: &List) -> Result<(), SessionError> {
         match self {
             Self::One(session) => session.send(message).await,
@@ -81,7 +85,8 @@ impl Line {
         }
     }
 
-    /// Says what waits, and has `hear` take what comes, until the link breaks: why. `None`: nothing more is to be said, and everything has left that was.
+    /// Sends the queued messages and passes received events to `hear`. Returns the error when the link breaks, or
+    /// `None` once the queue has ended and everything has been sent.
     pub(crate) async fn converse(
         mut self,
         mut unsent: Unsent<List>,
@@ -107,7 +112,7 @@ impl Line {
         }
     }
 
-    /// Which secret the caller has, at the side that was called.
+    /// On the server side: which secret the client has.
     pub(crate) const fn theirs(&self) -> Theirs {
         match self {
             Self::One(session) => session.theirs(),
@@ -115,54 +120,55 @@ impl Line {
         }
     }
 
-    /// Closes it when everything has left that was said.
+    /// Closes the link after all messages have been sent.
     pub(crate) async fn close(self) {
         match self {
-            // An answer to a closed socket resets the connection, and what the other side has not read by then is lost.
+            // Wait for the peer: its reply to a closed socket would reset the connection, and lose what it has not read
+            // yet.
             Self::One(session) => _ = tokio::time::timeout(LINGER, session.close()).await,
             Self::Several(bundle) => bundle.close().await,
         }
     }
 }
 
-/// News of a way, by its number.
+/// An event of a path, which is identified by its index.
 pub(crate) enum News {
-    /// It is up. What stands beside it is dropped with it.
+    /// The path is up. The boxed value is dropped together with it.
     Joined(usize, Session, Box<dyn Any>),
-    /// It could not be had.
+    /// The path could not be established.
     NotReached(usize, CallError),
-    /// Something has come over a connection.
+    /// A message has arrived on a connection.
     Heard(usize, u64, List),
     /// A connection is gone.
     Lost(usize, u64, SessionError),
 }
 
-/// Where the tasks of the ways tell their news.
+/// The sender through which the paths' tasks report their events.
 pub(crate) type Door = mpsc::Sender<News>;
 
-/// Several ways of one link.
+/// The paths of one multipath link.
 pub(crate) struct Bundle {
     link: Link,
     ways: Vec<Way>,
     news: Door,
     inbox: mpsc::Receiver<News>,
-    /// The tasks of those that are up.
+    /// The tasks of the paths that are up.
     carriers: JoinSet<()>,
-    /// How those are called that are lost; nobody does at the side that was called.
+    /// Reconnects lost paths; `None` on the server side, which never does.
     call: Option<Rc<Calls>>,
     callers: JoinSet<()>,
-    /// Names the connections.
+    /// The last connection number that was assigned.
     last: u64,
-    /// What has not been told yet: one for each way at most.
+    /// The path reports not yet delivered, at most one per path.
     reports: VecDeque<Report>,
-    /// Which secret the caller has.
+    /// Which secret the client has.
     theirs: Theirs,
 }
 
 #[derive(Debug)]
 struct Way {
     open: Option<Open>,
-    /// Before it is called again.
+    /// The delay before the next reconnect.
     pause: Duration,
 }
 
@@ -198,16 +204,16 @@ impl Bundle {
         }
     }
 
-    /// The side that is called, before any way is up. All of them come in by the door.
+    /// Creates the server side, before any path is up. All paths arrive through the returned sender.
     pub(crate) fn answering() -> (Self, Door) {
         let (news, inbox) = mpsc::channel(MAX_NEWS);
         (Self::new(None, JoinSet::new(), news.clone(), inbox), news)
     }
 
-    /// Waits for the first way.
+    /// Waits for the first path.
     ///
     /// # Errors
-    /// It comes to nothing.
+    /// Fails if that path cannot be established.
     pub(crate) async fn first(mut self) -> Result<Line, CallError> {
         loop {
             match self.inbox.recv().await {
@@ -245,7 +251,7 @@ impl Bundle {
         }
     }
 
-    /// The message in it, if it is the first copy.
+    /// Handles a path event. Returns its message if it is the first copy.
     fn take(&mut self, news: News) -> Result<Option<List>, SessionError> {
         match news {
             News::Joined(way, session, held) => self.join(way, session, held),
@@ -266,7 +272,7 @@ impl Bundle {
         Ok(None)
     }
 
-    /// Whether that connection is the present one of the way.
+    /// Whether `number` is the path's current connection.
     fn is(&self, way: usize, number: u64) -> bool {
         let open = self.ways.get(way).and_then(|way| way.open.as_ref());
         open.is_some_and(|open| open.number == number)
@@ -274,12 +280,12 @@ impl Bundle {
 
     fn join(&mut self, at: usize, session: Session, held: Box<dyn Any>) {
         let Some(way) = self.ways.get_mut(at) else { return };
-        // The other side has lost it, and this one has not noticed.
+        // An old connection that is still open here was lost by the peer.
         way.open.take().into_iter().for_each(|open| open.task.abort());
         self.last += 1;
         let number = self.last;
         let (outbox, unsent) = outbox(MAX_UNSENT);
-        // There is room for all of it.
+        // The new queue has space for all of these messages.
         self.link.join(at).into_iter().for_each(|message| _ = outbox.put(message));
         while self.carriers.try_join_next().is_some() {}
         let task = self.carriers.spawn_local(carry(session, (at, number), unsent, self.news.clone(), held));
@@ -287,7 +293,7 @@ impl Bundle {
         self.report(at, None);
     }
 
-    /// Its connection is closed at once: what was to be said over it is said over the others.
+    /// Closes a path's connection at once. Its messages also travel over the other paths.
     fn lose(&mut self, at: usize, error: SessionError) -> Result<(), SessionError> {
         self.link.lose(at);
         let open = self.ways.get_mut(at).and_then(|way| way.open.take());
@@ -299,7 +305,7 @@ impl Bundle {
         Ok(())
     }
 
-    /// Another one has brought what these have not, so the node is there.
+    /// Drops the paths that have timed out. Another path has delivered what they have not, so the node is alive.
     fn give_up_late(&mut self) {
         while let Some(at) = self.link.late(clock::now()) {
             self.report(at, Some(SessionError::Late.to_string()));
@@ -310,7 +316,7 @@ impl Bundle {
     }
 
     fn on_not_reached(&mut self, at: usize, error: &CallError) {
-        // The other side does not know the link any more: it is about to end.
+        // A refusal is not a path failure: the peer no longer knows the link, which is about to end.
         if !matches!(error, CallError::Session(SessionError::Refused(_))) {
             self.report(at, Some(error.of_one_way()));
         }
@@ -341,7 +347,7 @@ impl Bundle {
         self.say(&message)
     }
 
-    /// Over every way that is up. One that does not take it is given up.
+    /// Sends a message over every path that is up, and drops any path whose queue is full.
     fn say(&mut self, message: &List) -> Result<(), SessionError> {
         for at in 0..self.ways.len() {
             let outbox = self.ways.get(at).and_then(|way| way.open.as_ref()).map(|open| &open.outbox);
@@ -360,7 +366,7 @@ impl Bundle {
     }
 }
 
-/// Carries messages over one connection, until it breaks or nothing more is to be said over it.
+/// Runs one connection until it breaks or its queue ends.
 async fn carry(session: Session, (way, number): (usize, u64), unsent: Unsent<List>, news: Door, _held: Box<dyn Any>) {
     let hear = async |heard| {
         if let Heard::Message(message) = heard {

@@ -1,5 +1,6 @@
-//! Does one thing with a unit, to try it on a host: `unit check|doubt|take_charge|start|stop|kill|status|release NAME [SECONDS]`; `kill` has milliseconds.
-//! Exits with 0 when it is done or runs, with 1 when it has stopped, and with 2 and words otherwise.
+//! Runs one operation on a unit, for testing on a host: `unit check|doubt|take_charge|start|stop|kill|status|release
+//! NAME [SECONDS]`; `kill` takes milliseconds. Exits with 0 on success or if the unit runs, with 1 if it is stopped,
+//! and otherwise with 2 and a message.
 
 use std::env;
 use std::process::ExitCode;

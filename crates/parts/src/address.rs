@@ -1,5 +1,5 @@
-//! A floating address: clients reach the service by it, on whichever node that runs.
-//! Which interface gets it, and whether it works there, is decided here. What the system is asked and told is in `linux` and `ifconfig`.
+//! A floating IP address, at which clients reach the service on whichever node runs it. This file chooses the interface
+//! and decides whether the address works there. The system-specific code is in `linux` and `ifconfig`.
 
 #[cfg(target_os = "linux")]
 use std::cell::Cell;
@@ -32,36 +32,38 @@ use ifconfig as system;
 #[cfg(target_os = "linux")]
 use linux as system;
 
-/// So long after it came here an address is announced at each look: a switch or a client that missed the first announcement learns it so, and one
-/// that has missed a minute of them has another fault. Neighbours ask again by themselves after about as long.
+/// For this long after it was added, an address is announced again at each status check, for switches and clients that
+/// missed the first announcement. Missing a minute of them indicates another fault, and neighbours refresh their caches
+/// after about this long anyway.
 const YOUNG: Duration = Duration::from_secs(60);
 
-/// So many subnets are named in a message. A host of containers has hundreds, and nobody reads them.
+/// The maximum number of subnets or interfaces listed in a message. A container host has hundreds.
 const MOST_NAMED: usize = 10;
 
 /// A floating IPv4 or IPv6 address.
 ///
-/// The interface is the one with an address of the host's own in the same subnet, unless one is named. The address comes beside that one, as /32 or
-/// /128, so that neither takes the other along when it goes. On a named interface without such an address it gets the prefix of its subnet: there
-/// would be no way back to the clients otherwise.
+/// Unless an interface is named, the one with a host address in the same subnet is used. The floating address is added
+/// as /32 or /128, so that removing either address leaves the other in place. On a named interface without such a host
+/// address it gets its subnet's prefix, because there would otherwise be no route back to the clients.
 ///
-/// Neighbours are told at once, and again at each look within the first minute. They are asked then whether another host has the address, and once in
-/// a minute from there on: a thousand addresses that ask at each heartbeat would fill the network. On
-/// the loopback interface, which has to be named, and on links without Ethernet addresses there is nobody to tell or to ask: that suits anycast,
-/// where a routing daemon tells the way.
+/// The address is announced to the neighbours at once, and again at each status check during the first minute. Each of
+/// those checks also probes for another host with the address. Later that happens once a minute, because a thousand
+/// addresses probing at each heartbeat would flood the network. Nothing is announced or probed on the loopback
+/// interface, which must be named, or on links without Ethernet addresses. That suits anycast, where a routing daemon
+/// advertises the route.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Address {
     subnet: Subnet,
     interface: Option<String>,
 }
 
-/// Why nothing gets through the interface that has this address, as far as the host sees it.
+/// Why the interface with this address cannot carry traffic, as far as the host can see.
 pub fn trouble_of(own: IpAddr) -> Option<String> {
     let links = system::links(own).ok()?;
     links.iter().find(|link| link.held.iter().any(|held| held.ip == own))?.trouble()
 }
 
-/// The same when nothing gets through any interface of a host but to itself, for addresses like this one.
+/// A reason if no interface except loopback can carry traffic of the same IP version as `like`.
 pub fn trouble_of_all(like: IpAddr) -> Option<String> {
     let links = system::links(like).ok()?;
     // A tunnel stays up when the cable below it is pulled, so tunnels count only on a host that has nothing else.
@@ -73,7 +75,8 @@ pub fn trouble_of_all(like: IpAddr) -> Option<String> {
 }
 
 impl Address {
-    /// The address with the prefix length of its subnet, and the interface if it is not to be found by that. What is wrong with them, `check` tells.
+    /// Takes the address, its subnet's prefix length and optionally the interface. They are validated later, by
+    /// `check`.
     pub fn new(address: IpAddr, prefix: u8, interface: Option<String>) -> Self {
         Self { subnet: Subnet { ip: address, prefix }, interface }
     }
@@ -83,7 +86,7 @@ impl Address {
         self.choose(&self.links().ok()?).ok()?.trouble()
     }
 
-    /// What the system has now.
+    /// The current interfaces and their addresses.
     fn links(&self) -> Result<Vec<Link>, String> {
         system::links(self.subnet.ip).map_err(|error| told("cannot look at the interfaces", &error))
     }
@@ -99,7 +102,7 @@ impl Address {
         let is_any_carried = links.iter().any(|link| !link.is_loopback && self.is_carried(link));
         let fits = |link: &Link| if is_any_carried { self.is_carried(link) } else { self.is_covered(link) };
         let near = || links.iter().filter(|link| !link.is_loopback && fits(link));
-        // A host with two in one subnet: the one that works.
+        // If two interfaces are in the subnet, prefer one that works.
         near().find(|link| link.trouble().is_none()).or_else(|| near().next()).ok_or_else(|| {
             format!(
                 "no interface has an address of its own in {}; there are: {}; give the host one, or name the interface: address {} eth0",
@@ -110,7 +113,7 @@ impl Address {
         })
     }
 
-    /// Whether an address of the host itself brings the way to the subnet.
+    /// Whether one of the host's own addresses on `link` provides the route to the subnet.
     fn is_carried(&self, link: &Link) -> bool {
         link.held
             .iter()
@@ -124,24 +127,25 @@ impl Address {
             .any(|held| Subnet { ip: held.ip, prefix: held.prefix }.contains(self.subnet.ip))
     }
 
-    /// The prefix length that the address needs on an interface. On loopback a whole subnet would become this host.
+    /// The prefix length that the address needs on an interface. On loopback, a shorter prefix would make the whole
+    /// subnet local.
     fn prefix_on(&self, link: &Link) -> u8 {
         let has_route = self.is_carried(link) || self.interface.is_none() && self.is_covered(link);
         if link.is_loopback || has_route { self.subnet.longest() } else { self.subnet.prefix }
     }
 
-    /// Where the address is that comes and goes with the resource. What is the host's own is nothing of that, and stays whatever happens.
+    /// The occurrences of the floating address. An address that is the host's own is excluded, so it is never removed.
     fn held<'a>(&'a self, links: &'a [Link]) -> impl Iterator<Item = (&'a Link, &'a Held)> {
         self.all(links).filter(|(link, held)| self.why_own(link, held).is_none())
     }
 
-    /// Where the address is, on all interfaces.
+    /// All occurrences of the IP address, on all interfaces.
     fn all<'a>(&self, links: &'a [Link]) -> impl Iterator<Item = (&'a Link, &'a Held)> {
         let ip = self.subnet.ip;
         links.iter().flat_map(move |link| link.held.iter().filter(move |h| h.ip == ip).map(move |held| (link, held)))
     }
 
-    /// Whether it works as it is there, as far as the address itself goes. The reason if not.
+    /// Why the address does not work as assigned, if it does not. The state of the link is not considered.
     fn fault(&self, link: &Link, held: &Held) -> Option<String> {
         let (ip, name) = (self.subnet.ip, &link.name);
         if held.is_duplicate {
@@ -156,7 +160,8 @@ impl Address {
         })
     }
 
-    /// Why an address that is there is the host's own: others would have it, too, and its end would cut the host off.
+    /// Why an assigned address is the host's own, if it is. Such an address cannot float: other nodes would duplicate
+    /// it, and removing it would cut the host off.
     fn why_own(&self, link: &Link, held: &Held) -> Option<String> {
         let (ip, name) = (self.subnet.ip, &link.name);
         if held.is_leased && held.is_floating != Some(true) {
@@ -164,7 +169,8 @@ impl Address {
                 "{ip} is this host's own: {name} has it from DHCP or a router; choose one that no host has"
             ));
         }
-        // Alone with its subnet, it is what the host is reached by. We do that only on a named interface: there the mark tells, if there is one.
+        // The only address in its subnet is how the host is reached. hastmon adds such an address only on a named
+        // interface, where its mark identifies it if the kernel keeps marks.
         let is_ours = held.is_floating.unwrap_or(self.interface.is_some());
         let is_own = !is_ours && !link.is_loopback && held.prefix < self.subnet.longest() && !self.is_carried(link);
         is_own.then(|| {
@@ -181,8 +187,7 @@ impl Address {
     }
 }
 
-/// An error of the system, with what it means here.
-/// What tells that a link of this host has changed: an address may have a place now, or none any more.
+/// A trigger that fires when a link of this host changes, which may make an address startable or not.
 #[cfg(target_os = "linux")]
 #[must_use]
 pub fn watch_links() -> Option<Sign> {
@@ -190,7 +195,7 @@ pub fn watch_links() -> Option<Sign> {
     Some(Sign::readable(system::changes_of_links().ok()?, holds))
 }
 
-/// Nothing tells that here.
+/// Link changes cannot be watched on this system.
 #[cfg(not(target_os = "linux"))]
 #[must_use]
 pub const fn watch_links() -> Option<crate::watch::Sign> {
@@ -223,7 +228,8 @@ impl Part for Address {
         ))
     }
 
-    /// An announcement that is lost here is repeated by `status`. Whether another host has the address is not asked: that would delay the clients.
+    /// `status` repeats an announcement that is lost here. There is no probe for another host with the address, because
+    /// that would delay the clients.
     fn start(&self) -> Result<(), String> {
         self.subnet.check()?;
         let links = self.links()?;
@@ -238,7 +244,8 @@ impl Part for Address {
             let what = format!("cannot take it away from {}", place.name);
             system::remove(place, held).map_err(|error| told(&what, &error))
         };
-        // One that does not work keeps a new one from being added, and one elsewhere would answer beside it.
+        // Remove bad copies first: a broken one blocks adding a new one, and one on another interface would also
+        // answer.
         bad.into_iter().try_for_each(remove)?;
         if good.is_empty() {
             system::add(link, self.subnet.ip, self.prefix_on(link))
@@ -252,7 +259,8 @@ impl Part for Address {
         }
     }
 
-    /// Takes it from every interface, with whatever prefix it is there: the network manager may have added it again in its own way.
+    /// Removes the address from every interface, whatever its prefix, because a network manager may have added it again
+    /// differently.
     fn stop(&self, _within: Duration) -> Result<(), String> {
         let links = self.links()?;
         self.held(&links).try_for_each(|(link, held)| {
@@ -274,12 +282,12 @@ impl Part for Address {
         true
     }
 
-    /// Announces a young address again, too.
+    /// Also repeats the announcement of a recently added address.
     fn status(&self) -> State {
         self.look().unwrap_or_else(State::Unclear)
     }
 
-    /// Why it is seen on this host and counts as stopped.
+    /// Explains why the address counts as stopped although it is on this host.
     fn last_words(&self) -> Option<String> {
         self.refuse_own(&self.links().ok()?).err()
     }
@@ -293,17 +301,17 @@ impl Part for Address {
             let concerns = system::may_concern(changes, address.subnet.ip) || is_first.replace(false);
             !concerns || if runs { address.is_in_place() } else { address.is_nowhere() }
         };
-        // Until it is settled it is announced again and again.
+        // A recently added address needs regular checks, which repeat its announcement.
         let enough_for = if !runs || self.is_settled() { ENOUGH_FOR } else { NOT_YET };
         Watch { signs: vec![Sign::readable(changes, holds)], enough_for }
     }
 }
 
 impl Address {
-    /// The interface on which it works, and all that is there of it; `None`: it is nowhere.
+    /// The interface on which the address works, and its entries there; `None` if it is not assigned.
     ///
     /// # Errors
-    /// It does not work as it is there.
+    /// If it is assigned but does not work.
     fn place<'a>(&'a self, links: &'a [Link]) -> Result<Option<(&'a Link, Vec<&'a Held>)>, String> {
         if self.held(links).next().is_none() {
             return Ok(None);
@@ -331,7 +339,7 @@ impl Address {
         let Some((link, here)) = self.place(&links)? else { return Ok(State::Stopped) };
         let is_young = is_young(&here);
         if is_young {
-            // If it is lost, the next look makes it again.
+            // If this announcement is lost, the next check repeats it.
             let _ = system::announce(link, self.subnet.ip);
         }
         let note = run_directory().join("hastmon").join(format!("asked-{}", self.subnet.ip));
@@ -340,7 +348,7 @@ impl Address {
             None => {
                 let other = system::other_holder(&links, link, self.subnet.ip)
                     .map_err(|error| told("cannot ask whether another host has it", &error))?;
-                // Where that cannot be noted it is asked each time.
+                // If the result cannot be cached, every check probes again.
                 let _ = note.parent().map(std::fs::create_dir_all);
                 let _ = std::fs::write(&note, other.as_deref().unwrap_or_default());
                 other
@@ -354,7 +362,7 @@ impl Address {
         })
     }
 
-    /// Whether it is there and works. Asks nobody but the system.
+    /// Whether the address is assigned and works. Sends nothing on the network.
     #[cfg(target_os = "linux")]
     fn is_in_place(&self) -> bool {
         self.links().is_ok_and(|links| self.place(&links).is_ok_and(|place| place.is_some()))
@@ -372,14 +380,15 @@ impl Address {
     }
 }
 
-/// The other host that has answered for the address within the last minute, however often it is looked at; empty: none has.
+/// The cached result of a probe within the last minute: the other host that answered for the address, or an empty
+/// string for none.
 fn last_answer(note: &Path) -> Option<String> {
     let age = std::fs::metadata(note).and_then(|note| note.modified()).ok()?.elapsed().ok()?;
-    // A look each minute comes a little sooner or later than the one before it.
+    // Allow some slack, because a check that runs once a minute may come slightly early.
     (age < YOUNG - YOUNG / 10).then(|| std::fs::read_to_string(note).ok()).flatten()
 }
 
-/// Whether it came so short a time ago that it is still announced.
+/// Whether the address was added so recently that it is still being announced.
 fn is_young(here: &[&Held]) -> bool {
     here.iter().filter_map(|held| held.age).any(|age| age < YOUNG)
 }

@@ -15,7 +15,7 @@ const START_COMMANDS: [&str; 4] = ["run", "start", "up", "play"];
 /// it leaves only podman's monitor there.
 const CGROUPS_INSIDE: [&str; 2] = ["split", "disabled"];
 
-/// The client by which a command line starts a container that outlives it. The line may be a shell's.
+/// The client, if the command line starts a container that outlives that client. The line may be a shell command.
 pub(crate) fn runs_by(line: &str) -> Option<&'static str> {
     let (client, rest) = after_client(line)?;
     (rest.iter().any(|word| START_COMMANDS.contains(word)) && !stays_inside(line)).then_some(client)

@@ -1,4 +1,4 @@
-//! Control groups of Linux: who is in one and in the groups below it, and the end of all of them.
+//! Linux control groups: lists and kills the processes of a group and its subgroups.
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
@@ -11,16 +11,16 @@ use rustix::process::{Pid, Signal, kill_process};
 use crate::proc;
 use crate::watch::Sign;
 
-/// Where the kernel shows control groups.
+/// The mount point of the control groups.
 const GROUPS: &str = "/sys/fs/cgroup";
 
-/// Where they are in version 2 while version 1 is in use beside it.
+/// The mount point of version 2 in a hybrid setup with version 1.
 const UNIFIED: &str = "/sys/fs/cgroup/unified";
 
-/// One process of a unit, by number and name: `4711 (nginx)`. None when nothing of the unit runs.
+/// One process of a unit's group, as PID and name: `4711 (nginx)`. `None` if the group is empty.
 ///
 /// # Errors
-/// Nobody can tell.
+/// If the group cannot be read.
 pub(crate) fn any_of(group: &str) -> Result<Option<String>, String> {
     // A unit that has never had a process has no group.
     if group.is_empty() {
@@ -33,30 +33,30 @@ pub(crate) fn any_of(group: &str) -> Result<Option<String>, String> {
     Ok(all.first().map(proc::name))
 }
 
-/// What tells that the last process of a group has ended, which version 2 does.
+/// A trigger that fires when the last process of a group has exited. Requires version 2.
 pub(crate) fn watch(group: &str) -> Option<Sign> {
     let events = File::open(version_2()?.join(group.trim_start_matches('/')).join("cgroup.events")).ok()?;
     let has_processes = |events: &OwnedFd| {
         let mut text = [0; 128];
-        // To read it is to be told of the next change.
+        // Reading the file rearms the notification.
         let length = pread(events, &mut text, 0).unwrap_or_default();
         text.get(..length).is_some_and(|text| String::from_utf8_lossy(text).contains("populated 1"))
     };
     Some(Sign::urgent(events.into(), has_processes))
 }
 
-/// Kills all processes of a group and of those below it. Whether any is left tells [`any_of`].
+/// Kills all processes of a group and its subgroups. Use [`any_of`] to see whether any remain.
 pub(crate) fn kill_all_of(group: &str) {
     if let Some(root) = hierarchy(Path::new(GROUPS)).filter(|_| !group.trim_matches('/').is_empty()) {
         kill_in(&root.join(group.trim_start_matches('/')));
     }
 }
 
-/// The same for the directory of a group.
+/// Kills all processes of the group at this directory, including subgroups.
 pub(crate) fn kill_in(group: &Path) {
-    // Version 2 does it at once, with those below.
+    // Version 2 kills the group and its subgroups in one step.
     if fs::write(group.join("cgroup.kill"), "1").is_err() {
-        // Each may just have ended.
+        // Ignore errors: a process may just have exited.
         all_in(group).unwrap_or_default().into_iter().for_each(|process| _ = kill_process(process, Signal::KILL));
     }
 }
@@ -65,20 +65,20 @@ fn version_2() -> Option<&'static Path> {
     [GROUPS, UNIFIED].map(Path::new).into_iter().find(|root| root.join("cgroup.controllers").exists())
 }
 
-/// A directory for a group below the one of this process, in version 2; `None` where such groups cannot be had.
+/// Creates a version 2 group below this process's group and returns its directory; `None` if that is not possible.
 pub(crate) fn below_own(name: &str) -> Option<PathBuf> {
     let group = place_below_own(name)?;
-    // What an earlier one has left is found there, too.
+    // Reuse a group left by an earlier run, so that its processes are found too.
     fs::create_dir(&group).or_else(|error| if group.is_dir() { Ok(()) } else { Err(error) }).ok()?;
     Some(group)
 }
 
-/// Where that directory is, or would be.
+/// The directory of a group below this process's group, whether or not it exists.
 pub(crate) fn place_below_own(name: &str) -> Option<PathBuf> {
     Some(of("self")?.join(name))
 }
 
-/// The group of this name that a process is in or below, wherever that is.
+/// The group with this name that contains the process, directly or through a subgroup.
 pub(crate) fn around(process: Pid, name: &str) -> Option<PathBuf> {
     of(&process.to_string())?.ancestors().find(|group| group.ends_with(name)).map(Path::to_owned)
 }
@@ -90,27 +90,27 @@ fn of(process: &str) -> Option<PathBuf> {
     Some(version_2()?.join(own))
 }
 
-/// Removes a group and those below it, as far as they are empty.
+/// Removes a group and its subgroups, as far as they are empty.
 pub(crate) fn remove(group: &Path) {
     below(group).unwrap_or_default().iter().for_each(|group| remove(group));
     let _ = fs::remove_dir(group);
 }
 
-/// The hierarchy that systemd keeps its units in: the only one of version 2, or its own of version 1.
+/// The hierarchy in which systemd keeps its units: the unified one of version 2, or its own of version 1.
 fn hierarchy(groups: &Path) -> Option<PathBuf> {
     [groups.to_owned(), groups.join("systemd")].into_iter().find(|root| root.join("cgroup.procs").exists())
 }
 
-/// The processes of a group and of those below it.
+/// The processes of a group and its subgroups.
 ///
 /// # Errors
-/// Nobody can tell.
+/// If a group cannot be read.
 pub(crate) fn all_in(group: &Path) -> io::Result<Vec<Pid>> {
     let processes = match fs::read_to_string(group.join("cgroup.procs")) {
         Ok(processes) => processes,
-        // It has been removed, which happens to empty groups alone.
+        // The group has been removed, which is only possible when it is empty.
         Err(error) if error.kind() == ErrorKind::NotFound || is(&error, Errno::NODEV) => return Ok(Vec::new()),
-        // A group of threads: the one above has their processes.
+        // A threaded group: its processes are listed in the parent group.
         Err(error) if is(&error, Errno::OPNOTSUPP) => String::new(),
         Err(error) => return Err(error),
     };

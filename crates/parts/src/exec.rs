@@ -1,4 +1,4 @@
-//! A script of the user: called with an event, as it has always been.
+//! A user script as a part. It is called with the event as its first argument, like a resource's only script.
 
 use std::fs;
 use std::io;
@@ -9,13 +9,13 @@ use std::time::Duration;
 
 use crate::{Part, State, VARIABLE};
 
-/// The bits of a mode that let somebody run the file.
+/// The mode bits for execute permission.
 const MAY_RUN: u32 = 0o111;
 
-/// Says why a script could not be started: the error of the system may be about its interpreter.
+/// Explains why a script could not be started. The system's error may refer to its interpreter.
 pub type Explain = fn(&str, &io::Error) -> String;
 
-/// A script, and the words that follow the event.
+/// A script with the arguments that follow the event.
 #[derive(Clone, Debug)]
 pub struct Script {
     path: String,
@@ -25,20 +25,21 @@ pub struct Script {
 }
 
 impl Script {
-    /// `words`: what each call gets behind its event, the name of the resource first.
+    /// `words`: the arguments after the event, starting with the resource name.
     #[must_use]
     pub const fn new(path: String, words: Vec<String>, explain: Explain) -> Self {
         Self { path, words, explain, knows_kill: true }
     }
 
-    /// A script that does not know `kill` is called with `stop` instead. It would report success for an unknown event and stop nothing.
+    /// Sets whether the script supports `kill`. If not, `stop` is run instead, because a script reports success for an
+    /// unknown event without stopping anything.
     #[must_use]
     pub const fn knowing_kill(mut self, knows_kill: bool) -> Self {
         self.knows_kill = knows_kill;
         self
     }
 
-    /// Its output goes where that of this process goes.
+    /// Runs the script. It inherits this process's stdout and stderr.
     fn call(&self, event: &str) -> io::Result<ExitStatus> {
         self.command(event).status()
     }
@@ -95,7 +96,7 @@ impl Part for Script {
     }
 }
 
-/// How a script has ended; a shell tells of a program that was killed by an exit code of its own.
+/// Describes a script's exit status. A shell reports a killed program with exit code 128 plus the signal.
 fn in_words(status: ExitStatus) -> String {
     let of_shell = status.code().filter(|code| (129..160).contains(code)).map(|code| code - 128);
     match (status.signal(), of_shell) {

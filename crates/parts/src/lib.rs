@@ -1,8 +1,9 @@
-//! What a resource is made of: an address, a unit of the service manager, a file system, an OCF agent. Each is started, stopped and looked at here.
-//! Knows nothing of leases, roles and other nodes, and of no file of hastmon.
+//! The parts that a resource consists of: an address, a service manager unit, a file system, an OCF agent, a process or
+//! a script. This crate starts, stops and checks them. It knows nothing about leases, roles, other nodes or hastmon's
+//! configuration.
 //!
-//! Calls block. They run in a process of their own, one at a time, that is ended from outside when it takes too long: what a call does may be cut short
-//! anywhere, and the next call finds out what there is.
+//! Calls block. They run one at a time in a separate process, which is killed if it takes too long. So a call may be
+//! interrupted at any point, and the next call must find out the actual state.
 
 use std::time::Duration;
 
@@ -26,104 +27,107 @@ pub mod sequence;
 pub mod unit;
 pub mod watch;
 
-/// The variable in which a process is told its parts. It may have secrets, so no program that is started for a part has it.
+/// The environment variable that passes the parts to the helper process. It may hold secrets, so it is removed for
+/// every program started for a part.
 pub const VARIABLE: &str = "HASTMON_PARTS";
 
-/// What is there of a part.
+/// The state of a part on this node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum State {
-    /// It works.
+    /// The part is running.
     Runs,
-    /// It works, and something around it is wrong that no other start would mend: what, for the log.
+    /// The part is running, but has a problem that a restart would not fix. Holds the log message.
     Troubled(String),
-    /// Nothing of it is here.
+    /// Nothing of the part is present on this node.
     Stopped,
-    /// Something of it is here and does not work, or nobody can tell: why, for the log.
+    /// The part is present but not working, or its state cannot be determined. Holds the log message.
     Unclear(String),
 }
 
 impl State {
-    /// Whether it works.
+    /// Whether the part is running, possibly with a warning.
     #[must_use]
     pub const fn is_up(&self) -> bool {
         matches!(self, Self::Runs | Self::Troubled(_))
     }
 }
 
-/// One thing that a resource is made of. What goes wrong is told in a sentence without a full stop: what, and what to do.
+/// One component of a resource. An error is a sentence without a full stop that says what is wrong and what to do.
 pub trait Part {
-    /// What keeps it from ever working on this node. Changes nothing.
+    /// Checks whether the part can work on this node. Changes nothing.
     ///
     /// # Errors
-    /// Something does.
+    /// If something prevents it from working.
     fn check(&self) -> Result<(), String>;
 
-    /// The faults of [`check`](Self::check) that prove that a start would fail. Only these keep a node from taking over.
+    /// The faults of [`check`](Self::check) that prove that a start would fail. Only these keep a node from taking
+    /// over.
     ///
     /// # Errors
-    /// It cannot start on this node.
+    /// If the part cannot start on this node.
     fn check_can_start(&self) -> Result<(), String> {
         self.check()
     }
 
-    /// What may go wrong with it though it works, and what to do. Changes nothing.
+    /// A warning about a risk that does not prevent the part from working, with advice. Changes nothing.
     fn doubt(&self) -> Option<String> {
         None
     }
 
-    /// From now on hastmon alone starts and stops it on this node. Called at each change of role, and may be called again.
+    /// Ensures that only hastmon starts and stops the part on this node. Called at each role change; idempotent.
     ///
     /// # Errors
-    /// Somebody else may start it.
+    /// If something else may still start it.
     fn take_charge(&self) -> Result<(), String> {
         Ok(())
     }
 
-    /// From now on others may start and stop it, too. Leaves it as it is.
+    /// Allows others to start and stop the part again. Does not change whether it runs.
     ///
     /// # Errors
-    /// They are still kept from it.
+    /// If others are still prevented from doing so.
     fn release(&self) -> Result<(), String> {
         Ok(())
     }
 
-    /// After a trial, which has stopped it: leaves it as if there had been none.
+    /// Removes all traces of a test run, which has already stopped the part.
     ///
     /// # Errors
-    /// Something of the trial is left.
+    /// If something of the test run remains.
     fn forget_trial(&self) -> Result<(), String> {
         self.release()
     }
 
-    /// Makes it work; changes nothing when it does. Returns when it works.
+    /// Starts the part and returns when it is running. Does nothing if it already runs.
     ///
     /// # Errors
-    /// It does not work. Something of it may be here.
+    /// If it is not running. It may be partly started.
     fn start(&self) -> Result<(), String>;
 
-    /// Ends it; changes nothing when nothing is here. `within` is what the whole call has, so that it can still say what went wrong.
+    /// Stops the part. Does nothing if it is already stopped. `within` is the time limit of the whole call, which must
+    /// leave time to report an error.
     ///
     /// # Errors
-    /// Something of it may still be here.
+    /// If some of it may still be running.
     fn stop(&self, within: Duration) -> Result<(), String>;
 
-    /// Ends it at once, at whatever cost to it: another host may start it when `within` is over.
+    /// Stops the part at once, even if that harms it, because another host may start it when `within` is over.
     ///
     /// # Errors
-    /// Something of it may still be here.
+    /// If some of it may still be running.
     fn kill(&self, within: Duration) -> Result<(), String> {
         self.stop(within)
     }
 
-    /// Looks, quickly, and changes nothing.
+    /// Returns the current state quickly, without starting or stopping anything.
     fn status(&self) -> State;
 
-    /// Why it has ended, when nobody has stopped it, as far as that is known.
+    /// Why the part stopped without being asked to, if that is known.
     fn last_words(&self) -> Option<String> {
         None
     }
 
-    /// Events for which it wants a certain time, by the word of those who have made it.
+    /// The time limits that the part's authors advise, by event.
     fn advised_limits(&self) -> Vec<(&'static str, Duration)> {
         Vec::new()
     }
@@ -148,25 +152,25 @@ pub trait Part {
         None
     }
 
-    /// What tells at once when that changes. To be asked for after it was seen to work (`runs`), or that nothing of it is here.
+    /// Triggers that fire as soon as the state changes. Call it after the part was seen running (`runs`) or stopped.
     fn watch(&self, _runs: bool) -> watch::Watch {
         watch::Watch::default()
     }
 
-    /// Another event that scripts may want to know of.
+    /// Passes on a notification event, which only scripts use.
     ///
     /// # Errors
-    /// A script says so.
+    /// If the script fails.
     fn tell(&self, _event: &str) -> Result<(), String> {
         Ok(())
     }
 
-    /// Whether its end takes no time to speak of.
+    /// Whether stopping the part takes negligible time.
     fn ends_at_once(&self) -> bool {
         false
     }
 
-    /// Whether parts that are started after this one work on what it gives them, and have to be started anew with it.
+    /// Whether later parts depend on this one, so that they must be restarted with it.
     fn carries_others(&self) -> bool {
         false
     }

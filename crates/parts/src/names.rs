@@ -1,19 +1,19 @@
-//! Names of resources and units as names of files.
+//! Maps resource and unit names to file names.
 
 use std::fmt::Write;
 use std::path::{Path, PathBuf};
 
-/// Where what is gone after a boot is noted.
+/// The directory for state files that do not survive a reboot.
 pub(crate) fn run_directory() -> &'static Path {
     Path::new(if cfg!(target_os = "linux") { "/run" } else { "/var/run" })
 }
 
-/// What is noted of a resource until the next boot. `run` is /run, where nothing outlives one.
+/// The directory of a resource's state files. `run` is /run, which is cleared at boot.
 pub(crate) fn directory_of(run: &Path, resource: &str) -> PathBuf {
     run.join("hastmon").join(format!("resource-{}", file_name(resource)))
 }
 
-/// A name as a part of the name of a file: what has a meaning for the file system or for systemd is written as its number.
+/// Escapes a name for use in a file name. Bytes that are special to the file system or to systemd are written in hex.
 pub(crate) fn file_name(name: &str) -> String {
     name.bytes().fold(String::new(), |mut file, byte| {
         if byte.is_ascii_alphanumeric() || b"_.@:-".contains(&byte) {

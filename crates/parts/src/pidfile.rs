@@ -1,4 +1,4 @@
-//! The process whose number a service has written into a file: its end is seen, whoever has started it.
+//! Watches the process named in a service's PID file, so that its exit is noticed whoever started it.
 
 use std::fs;
 use std::path::Path;
@@ -9,10 +9,10 @@ use rustix::process::{Pid, PidfdFlags, pidfd_open};
 use crate::process::{began, is_alive};
 use crate::watch::{ENOUGH_FOR, Sign, Watch};
 
-/// The kernel rounds the moment at which a process has begun, and the clock may have been set since.
+/// The tolerance when comparing start times. The kernel rounds them, and the clock may have been set since.
 const SLACK: Duration = Duration::from_secs(2);
 
-/// Watches the process that a file names. One that is younger than the file has got the number of the one that is meant.
+/// Watches the process that a PID file names. A process newer than the file has only reused the PID and is ignored.
 #[must_use]
 pub fn watch(path: &Path) -> Watch {
     named(path).map_or_else(Watch::default, |(process, descriptor)| {
@@ -28,7 +28,7 @@ fn named(path: &Path) -> Option<(Pid, std::os::fd::OwnedFd)> {
     (booted()? + began(process)? <= written + SLACK).then_some((process, descriptor))
 }
 
-/// The time of day at which this host has begun.
+/// The wall-clock time at which this host booted.
 fn booted() -> Option<SystemTime> {
     let text = fs::read_to_string("/proc/stat").ok()?;
     let seconds = text.lines().find_map(|line| line.strip_prefix("btime "))?;
@@ -49,7 +49,7 @@ mod tests {
         fs::write(&path, format!("{}\n", service.id())).unwrap();
         let (process, _, holds) = watch(&path).signs.into_iter().next().unwrap().into_parts();
         assert!(holds(&process));
-        // The file of a service that has ended long ago.
+        // Simulate the stale file of a service that exited long ago.
         let file = fs::File::options().write(true).open(&path).unwrap();
         file.set_modified(SystemTime::now() - Duration::from_secs(3600)).unwrap();
         assert!(watch(&path).signs.is_empty());

@@ -1,4 +1,4 @@
-//! What Linux shows of its processes in /proc (proc(5)).
+//! Reads information about Linux processes from /proc (proc(5)).
 
 use std::fmt::Display;
 use std::{fs, io};
@@ -6,36 +6,36 @@ use std::{fs, io};
 use rustix::io::Errno;
 use rustix::process::Pid;
 
-/// What the kernel says of a process.
+/// The fields of `/proc/PID/stat` that hastmon uses.
 #[derive(Debug)]
 pub struct Stat {
-    /// Its first thread has ended; others may go on. Its parent has not taken note yet.
+    /// The main thread has exited and has not been reaped yet. Other threads may still run.
     pub has_ended: bool,
-    /// Who has started it.
+    /// The parent's PID.
     pub parent: i32,
-    /// Its process group.
+    /// The process group id.
     pub group: i32,
-    /// Its session; 0 when the first process of that is outside of this container.
+    /// The session id; 0 if the session leader is outside of this container.
     pub session: i32,
-    /// How many threads it has.
+    /// The number of threads.
     pub threads: u32,
-    /// When it began, in hundredths of a second since the boot.
+    /// The start time, in hundredths of a second since boot.
     pub began: String,
 }
 
-/// The numbers of all processes, as they are found.
+/// The PIDs of all processes, in directory order.
 ///
 /// # Errors
-/// /proc cannot be read.
+/// If /proc cannot be read.
 pub fn all() -> io::Result<impl Iterator<Item = io::Result<Pid>>> {
     let number = |process: fs::DirEntry| Pid::from_raw(process.file_name().to_str()?.parse().ok()?);
     Ok(fs::read_dir("/proc")?.filter_map(move |process| process.map(number).transpose()))
 }
 
-/// What a file of a process has, which is known by its number or as `self`; `None` when it has ended meanwhile, or is another's that we may not look at.
+/// Reads a /proc file of a process, given by PID or as `self`. `None` if the process has exited or access is denied.
 ///
 /// # Errors
-/// There is not enough memory or descriptors to read it.
+/// If memory or file descriptors have run out.
 pub fn read(process: impl Display, file: &str) -> io::Result<Option<Vec<u8>>> {
     let is_shortage =
         |error: &io::Error| matches!(Errno::from_io_error(error), Some(Errno::MFILE | Errno::NFILE | Errno::NOMEM));
@@ -46,21 +46,21 @@ pub fn read(process: impl Display, file: &str) -> io::Result<Option<Vec<u8>>> {
     }
 }
 
-/// What the kernel says of a process.
+/// Reads and parses `/proc/PID/stat`.
 ///
 /// # Errors
-/// As of [`read`].
+/// As for [`read`].
 pub fn stat(process: impl Display) -> io::Result<Option<Stat>> {
     Ok(read(process, "stat")?.and_then(|text| Stat::parse(&String::from_utf8_lossy(&text))))
 }
 
-/// Number and name of a process: `4711 (nginx)`.
+/// The PID and name of a process: `4711 (nginx)`.
 pub(crate) fn name(process: impl Display) -> String {
     let name = fs::read_to_string(format!("/proc/{process}/comm")).unwrap_or_default();
     format!("{process} ({})", name.trim_end())
 }
 
-/// A set of bits that the kernel tells of this thread, such as `CapEff`.
+/// A bit mask from this thread's status file, such as `CapEff`.
 #[must_use]
 pub fn bits(name: &str) -> Option<u64> {
     let status = fs::read_to_string("/proc/thread-self/status").ok()?;

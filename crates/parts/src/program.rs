@@ -1,4 +1,5 @@
-//! Runs one program to its end and keeps what it printed. What it starts and leaves behind may go on with its output: nobody waits for that.
+//! Runs a program to completion and captures its output. Processes that it leaves behind may keep that output open, and
+//! are not waited for.
 
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};
@@ -11,24 +12,26 @@ use rustix::time::{ClockId, clock_gettime};
 
 use crate::VARIABLE;
 
-/// Where the programs of a system are, whatever the daemon was started with.
+/// The search path for system programs, independent of the daemon's environment.
 pub(crate) const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
-/// What a program may print before the older part is thrown away: it is in memory. The longest metadata of an agent has a tenth of it.
+/// The output limit, above which older output is discarded, because it is kept in memory. The largest agent metadata is
+/// a tenth of this.
 const MOST_OUTPUT: u64 = 1 << 20;
-/// The longest time between two looks at a program that runs. The first ones come much sooner: most programs take some milliseconds.
+/// The longest polling interval for a running program. The first intervals are much shorter, because most programs take
+/// milliseconds.
 const LONGEST_PAUSE: Duration = Duration::from_millis(50);
-/// How much of what a program printed is told in an error: enough for the reason, and still one line of a log.
+/// The number of output lines quoted in an error: enough for the reason, yet still one log line.
 const LINES_TOLD: usize = 4;
-/// The same in characters, for programs that print long lines.
+/// The number of output characters quoted in an error, for programs that print long lines.
 const CHARACTERS_TOLD: usize = 600;
 
-/// A program that was run.
+/// The result of running a program.
 pub(crate) struct Ended {
-    /// `None`: it had not ended in time. It was told to, and nobody waits for it.
+    /// `None` if the program timed out. It was then killed, but not waited for.
     pub(crate) status: Option<ExitStatus>,
-    /// What it wrote to standard output.
+    /// The standard output.
     pub(crate) output: String,
-    /// What it wrote to standard error.
+    /// The standard error.
     pub(crate) errors: String,
 }
 
@@ -37,7 +40,7 @@ impl Ended {
         self.status.is_some_and(|status| status.success())
     }
 
-    /// The reason that it gave, for an error of ours: the last lines of standard error, or else of standard output.
+    /// The failure reason for an error message: the last lines of standard error, or else of standard output.
     pub(crate) fn words(&self) -> String {
         let words = last_lines(&self.errors);
         let words = if words.is_empty() { last_lines(&self.output) } else { words };
@@ -46,10 +49,10 @@ impl Ended {
     }
 }
 
-/// Runs it without input, in the process group of the caller, for no longer than `within`.
+/// Runs a command without input, in the caller's process group, for no longer than `within`.
 ///
 /// # Errors
-/// It cannot be started.
+/// If it cannot be started, or its output cannot be captured.
 pub(crate) fn run(command: &mut Command, within: Option<Duration>) -> io::Result<Ended> {
     let (mut output, mut errors) = (Printed::new()?, Printed::new()?);
     let start = now();
@@ -61,7 +64,7 @@ pub(crate) fn run(command: &mut Command, within: Option<Duration>) -> io::Result
             break Some(status);
         }
         if within.is_some_and(|within| now().saturating_sub(start) >= within) {
-            // It may be in a call of the kernel that cannot be interrupted, and ends as soon as that one does.
+            // Do not wait: the process may be in an uninterruptible system call, and dies when that returns.
             let _ = child.kill();
             break None;
         }
@@ -73,17 +76,17 @@ pub(crate) fn run(command: &mut Command, within: Option<Duration>) -> io::Result
     Ok(Ended { status, output: output.read()?, errors: errors.read()? })
 }
 
-/// The time since some moment of the past, to measure with.
+/// The monotonic time, for measuring durations.
 pub(crate) fn now() -> Duration {
     Duration::try_from(clock_gettime(ClockId::Monotonic)).unwrap_or_default()
 }
 
-/// Waits. A signal may end it early.
+/// Sleeps. A signal may end the sleep early.
 pub(crate) fn pause(time: Duration) {
     let _ = poll(&mut [], Timespec::try_from(time).ok().as_ref());
 }
 
-/// The last lines as one, without what would disturb a log, and without the full stop at the end.
+/// The last lines joined into one, without control characters and without a final full stop.
 pub(crate) fn last_lines(text: &str) -> String {
     let lines: Vec<_> = text.lines().map(str::trim).filter(|line| !line.is_empty()).collect();
     let told = lines.get(lines.len().saturating_sub(LINES_TOLD)..).unwrap_or_default().join("; ");
@@ -93,8 +96,8 @@ pub(crate) fn last_lines(text: &str) -> String {
     format!("{}{}", if skipped > 0 { "..." } else { "" }, end.trim_end_matches('.'))
 }
 
-/// What a program prints: a file in memory and no pipe. A service that it leaves behind may hold it for ever: the end of a pipe would never come,
-/// and a pipe that nobody reads any more would end the service at its next word.
+/// Captures a program's output in a memory file instead of a pipe. A service left behind may keep it open for ever: a
+/// pipe would never reach end of file, and closing it would kill the service at its next write.
 struct Printed(File);
 
 impl Printed {
@@ -108,13 +111,14 @@ impl Printed {
         self.0.try_clone().map(Stdio::from)
     }
 
-    /// Throws away what is too much.
+    /// Discards the output if it exceeds the limit.
     fn limit(&self) -> io::Result<()> {
         if self.0.metadata()?.len() > MOST_OUTPUT { self.0.set_len(0) } else { Ok(()) }
     }
 
     fn read(&mut self) -> io::Result<String> {
-        // From here on it takes no more memory: a service that goes on writing gets an error, which none cares about.
+        // Seal the file so that it uses no more memory. A service that keeps writing gets an error, which services
+        // ignore.
         let _ = fcntl_add_seals(&self.0, SealFlags::GROW | SealFlags::WRITE);
         let length = self.0.metadata()?.len();
         self.0.seek(SeekFrom::Start(length.saturating_sub(MOST_OUTPUT)))?;

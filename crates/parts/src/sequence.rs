@@ -1,4 +1,4 @@
-//! Several parts as one: started in their order, stopped in the other. Says of each that fails which one it is.
+//! Runs several parts as one resource: started in order, stopped in reverse. Each error names the part that failed.
 
 use std::time::Duration;
 
@@ -7,12 +7,12 @@ use crate::named::Preparation;
 use crate::program::now;
 use crate::{Part, State};
 
-/// Of the time that is left a part has so much, in per cent, to stop: what stands before it must be stopped, too, also when this one fails.
+/// A part's share of the remaining stop time, in per cent. Earlier parts must also be stopped, even if this one fails.
 const SHARE: u32 = 80;
-/// For parts before it that end at once no more than this is kept.
+/// The most time reserved for earlier parts that stop instantly.
 const A_MOMENT: Duration = Duration::from_millis(500);
 
-/// An agent's probe may take this fraction of the time for a start, so that a probe that hangs leaves time for the recovery.
+/// An agent's probe may take the start time divided by this, so that a probe that hangs leaves time for the recovery.
 const PROBE_PARTS: u32 = 4;
 /// The share of the remaining time for the stop of a recovery, in per cent. The rest is for the start.
 const RECOVERY_SHARE: u32 = 75;
@@ -40,11 +40,11 @@ pub fn start(parts: &[Named], within: Duration) -> Result<(), String> {
     Ok(())
 }
 
-/// Stops all parts in reverse order. A failure does not spare the parts underneath: another node starts them when the lease is over, and this is their
-/// chance of a clean stop.
+/// Stops all parts in reverse order. The remaining parts are stopped even after a failure: another node starts them
+/// when the lease is over, and this is their chance of a clean stop.
 ///
 /// # Errors
-/// Of each that may still run.
+/// One for each part that may still run.
 pub fn stop(parts: &[Named], within: Duration) -> Result<(), Vec<String>> {
     end(parts, within, |part, within| part.stop(within))
 }
@@ -59,10 +59,10 @@ pub fn stop_each(parts: &[Named], limits: &[Duration]) -> Result<(), Vec<String>
     if failed.is_empty() { Ok(()) } else { Err(failed) }
 }
 
-/// Ends all at once, the last one first, at whatever cost to them.
+/// Kills all parts in reverse order, even if that harms them.
 ///
 /// # Errors
-/// Of each that may still run.
+/// One for each part that may still run.
 pub fn kill(parts: &[Named], within: Duration) -> Result<(), Vec<String>> {
     end(parts, within, |part, within| part.kill(within))
 }
@@ -85,7 +85,7 @@ fn end(
     if failed.is_empty() { Ok(()) } else { Err(failed) }
 }
 
-/// What a part has of the time that is left, with these before it.
+/// A part's share of the remaining time, given the parts that are stopped after it.
 fn share(before: &[Named], left: Duration) -> Duration {
     let usual = left * SHARE / 100;
     match before {
@@ -95,7 +95,7 @@ fn share(before: &[Named], left: Duration) -> Duration {
     }
 }
 
-/// All of them together, and a sentence for each that is not as it should be, or not as the others.
+/// The combined state of all parts, and messages about parts that have a problem or differ from the others.
 #[must_use]
 pub fn status(parts: &[Named]) -> (State, Vec<String>) {
     let found: Vec<(&Named, State)> = parts.iter().map(|named| (named, named.status())).collect();
@@ -127,7 +127,7 @@ mod tests {
     use std::cell::RefCell;
     use std::rc::Rc;
 
-    /// Notes what is done with it.
+    /// A part that records its starts and stops.
     struct Fake {
         name: &'static str,
         runs: RefCell<bool>,
@@ -166,7 +166,7 @@ mod tests {
 
     const WITHIN: Duration = Duration::from_secs(1);
 
-    /// `disk` carries the others; the one of the name `fails` does.
+    /// Three parts that depend on `disk` being first. The one named by `fails` fails.
     fn parts(fails: &str) -> (Vec<Named>, Rc<RefCell<Vec<String>>>) {
         let notes = Rc::<RefCell<Vec<String>>>::default();
         let named = |name: &'static str| Named {

@@ -1,12 +1,12 @@
-//! A unit of the service manager: of systemd on Linux, of rc.d on FreeBSD. hastmon alone starts and stops it, with nothing that an administrator has
-//! to set up.
+//! A service manager unit as a part: systemd on Linux, rc.d on FreeBSD. Only hastmon starts and stops it, and the
+//! administrator has nothing to set up for that.
 //!
-//! - `systemd`: what is done with a unit, and `family` what systemd tells of it
-//! - `drop_in`: what keeps everybody else from starting it
-//! - `containers`: the containers of a unit, and `environment` how their engine is called
+//! - `systemd`: the operations on a unit; `family`: the state that systemd reports
+//! - `drop_in`: prevents others from starting the unit
+//! - `containers`: the containers of a unit; `environment`: how their engine is called
 //! - `dependencies`: other units that start it or that it starts
-//! - `rc`: the same for a service of rc.d
-//! - `command`: runs the programs of both
+//! - `rc`: the operations on an rc.d service
+//! - `command`: runs the programs of both service managers
 
 use crate::Part;
 
@@ -21,7 +21,7 @@ mod drop_in;
 mod environment;
 #[cfg(target_os = "linux")]
 mod family;
-// Compiled for the tests of Linux, too: they try it on a stand-in for service(8).
+// Also compiled for tests on Linux, which use a mock service(8).
 #[cfg(any(test, not(target_os = "linux")))]
 mod rc;
 #[cfg(test)]
@@ -56,16 +56,16 @@ pub struct Claims {
     pub peers_heard: bool,
 }
 
-/// An outcome of [`upkeep`]. After each but the first, it has to be called again.
+/// An outcome of [`upkeep`]. After any outcome except `Released`, it must be called again.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Upkeep {
     /// This unit has left the configuration, and anybody may start it again.
     Released(String),
     /// This unit has left the configuration, and stays guarded for this reason.
     Kept(String, String),
-    /// A unit has left the configuration, and the other nodes have not been heard yet.
+    /// A unit has left the configuration, but the other nodes have not had time to connect yet.
     TooEarly,
-    /// With the reason.
+    /// The upkeep failed, for this reason.
     Failed(String),
 }
 

@@ -1,29 +1,32 @@
-//! What tells at once that a part works no more, without a process and without looking again and again: descriptors that become ready.
+//! Detects at once that a part has stopped working, without a helper process or polling, through descriptors that
+//! become ready.
 
 use std::fmt;
 use std::os::fd::OwnedFd;
 use std::time::Duration;
 
-/// Some faults make no event: a disk that has become read-only, an address that another host has, too. They are looked for so often.
+/// The check interval of a watched part. Some faults cause no event, such as a disk that became read-only or an address
+/// that another host also has.
 pub const ENOUGH_FOR: Duration = Duration::from_secs(60);
 
-/// Shorter than the time between any two looks.
+/// A check interval shorter than the time between any two checks: the part is watched, but still needs every check for
+/// now.
 pub const NOT_YET: Duration = Duration::from_nanos(1);
 
-/// What is watched of a part.
+/// How a part is watched.
 #[derive(Debug, Default)]
 pub struct Watch {
-    /// Each tells of another loss.
+    /// The triggers; each detects a different kind of failure.
     pub signs: Vec<Sign>,
-    /// For so long a part that worked need not be looked at, as long as none of them tells anything. Zero: it has to be looked at all the time.
-    /// [`NOT_YET`]: so it has for a while.
+    /// How long a working part can go without a check while no trigger fires. Zero: it always needs every check.
+    /// [`NOT_YET`]: it needs every check for a while.
     pub enough_for: Duration,
 }
 
-/// Asks whether the part is as it was.
+/// A callback that returns whether the part's state is unchanged.
 pub type Holds = Box<dyn Fn(&OwnedFd) -> bool>;
 
-/// One descriptor to wait for.
+/// One descriptor to wait on.
 pub struct Sign {
     descriptor: OwnedFd,
     is_urgent: bool,
@@ -31,21 +34,21 @@ pub struct Sign {
 }
 
 impl Sign {
-    /// Becomes readable when something may have happened. `holds` reads what there is, and says whether the part is as it was, as far as that can be
-    /// seen in a moment.
+    /// A descriptor that becomes readable when something may have happened. `holds` drains it and quickly checks
+    /// whether the part's state is unchanged.
     #[cfg(target_os = "linux")]
     pub(crate) fn readable(descriptor: OwnedFd, holds: impl Fn(&OwnedFd) -> bool + 'static) -> Self {
         Self { descriptor, is_urgent: false, holds: Box::new(holds) }
     }
 
-    /// The same for files of the kernel that tell of a change by `POLLPRI`.
+    /// Like `readable`, for kernel files that signal a change with `POLLPRI`.
     #[cfg(target_os = "linux")]
     pub(crate) fn urgent(descriptor: OwnedFd, holds: impl Fn(&OwnedFd) -> bool + 'static) -> Self {
         Self { is_urgent: true, ..Self::readable(descriptor, holds) }
     }
 
-    /// What to wait for, whether that is urgent data (`POLLPRI`), and what to ask then, and once after the waiting has begun: whether the part is as
-    /// it was.
+    /// Returns the descriptor, whether to wait for `POLLPRI`, and the callback. Call it when the descriptor is ready,
+    /// and once after the waiting has begun.
     #[must_use]
     pub fn into_parts(self) -> (OwnedFd, bool, Holds) {
         (self.descriptor, self.is_urgent, self.holds)

@@ -1,4 +1,4 @@
-//! Floating addresses, moved between hosts by a real kernel.
+//! Tests of floating addresses that are moved between hosts on a real kernel.
 #![cfg(target_os = "linux")]
 
 use std::fs;
@@ -85,7 +85,7 @@ fn the_loss_of_an_address_is_told_when_it_happens_and_changes_of_others_are_not(
             let held = lan.addresses("a", "eth0").into_iter().find(|held| held.starts_with(&format!("{ip}/"))).unwrap();
             lan.ip("a", &format!("address del {held} dev eth0"));
             assert!(is_ready(&changes) && !holds(&changes));
-            // Where it does not run, it is told when somebody brings it.
+            // On a node where the address is stopped, the watch fires when somebody adds it.
             let watch = part.watch(false);
             assert_eq!(watch.enough_for, ENOUGH_FOR);
             let (changes, _, holds) = watch.signs.into_iter().next().unwrap().into_parts();
@@ -97,7 +97,7 @@ fn the_loss_of_an_address_is_told_when_it_happens_and_changes_of_others_are_not(
     }
 }
 
-/// Whether something has come, now.
+/// Whether the descriptor is readable right now.
 fn is_ready(descriptor: &OwnedFd) -> bool {
     poll(&mut [PollFd::new(descriptor, PollFlags::IN)], Some(&Timespec::default())) == Ok(1)
 }
@@ -112,7 +112,7 @@ fn all_other_addresses_stay_when_one_goes() {
         lan.inside("a", || one.stop(WITHIN)).unwrap();
         assert_eq!(lan.inside("a", || (one.status(), other.status())), (State::Stopped, State::Runs));
         lan.inside("a", || other.stop(WITHIN)).unwrap();
-        // Nothing is there: fine.
+        // Stopping an address that is already gone succeeds.
         lan.inside("a", || other.stop(WITHIN)).unwrap();
         assert_eq!(lan.addresses("a", "eth0"), before);
     }
@@ -125,7 +125,7 @@ fn an_address_goes_with_whatever_prefix_and_from_whatever_interface() {
     let before = lan.addresses("a", "eth0");
     for (ip, prefix, _) in FAMILIES {
         let part = address(&format!("{ip}/{prefix}"));
-        // At once, without the kernel's own question for others.
+        // Skip duplicate address detection, so that the address is usable at once.
         let now = if prefix == 64 { " nodad" } else { "" };
         lan.ip("a", &format!("address add {ip}/{prefix} dev eth0{now}"));
         assert_eq!(lan.inside("a", || part.status()), State::Runs);
@@ -162,7 +162,7 @@ fn addresses_that_hang_on_the_floating_one_stay_when_it_goes() {
 #[test]
 fn another_host_with_the_address_is_named() {
     let Some(lan) = Lan::new(&["a", "b"]) else { return };
-    // A host answers on all its interfaces for all its addresses: that is no other host.
+    // A host answers for its addresses on all its interfaces, which must not count as another host.
     lan.ip("a", &format!("link add eth1 type veth peer name second netns {}", lan.name("bridge")));
     lan.ip("bridge", "link set second master br0 up");
     lan.ip("a", "link set eth1 up");
@@ -171,7 +171,7 @@ fn another_host_with_the_address_is_named() {
         lan.inside("a", || part.start()).unwrap();
         assert_eq!(lan.inside("a", || part.status()), State::Runs);
         lan.inside("b", || part.start()).unwrap();
-        // The answer of a busy host comes too late for one look: then the next finds it.
+        // A busy host's reply may come too late for one check, so check repeatedly.
         let (begin, mut state) = (now(), State::Runs);
         while state == State::Runs && now() - begin < LONGEST_WAIT {
             state = lan.inside("a", || part.status());
@@ -232,9 +232,9 @@ fn a_subnet_that_no_interface_has_needs_a_named_one_and_works_there() {
         lan.ip("client", &format!("address add {client} dev eth0"));
         lan.inside("a", || part.check().and_then(|()| part.start())).unwrap();
         assert!(lan.ask("client", "a", line.split('/').next().unwrap().parse().unwrap()).is_some());
-        // What runs is not taken for the host's own.
+        // The running floating address is not mistaken for the host's own.
         lan.inside("a", || part.check()).unwrap();
-        // A second one does not live on the first.
+        // A second floating address does not depend on the first.
         let second = address(&format!("{} eth0", line.replace("100/", "101/")));
         lan.inside("a", || second.start().and_then(|()| part.stop(WITHIN))).unwrap();
         assert_eq!(lan.inside("a", || (second.status(), part.status())), (State::Runs, State::Stopped));
@@ -267,7 +267,7 @@ fn the_own_address_of_the_host_is_never_taken_away() {
         lan.inside("a", || part.stop(WITHIN).and_then(|()| part.kill(WITHIN))).unwrap();
         assert!(lan.inside("a", || part.start()).unwrap_err().contains("is this host's own"), "{line}");
         assert_eq!(["eth0", "other0"].map(|name| lan.addresses("a", name)), before, "{line}");
-        // Nothing of the resource is here, and it is told why that seems otherwise.
+        // The part counts as stopped, and explains why the address is present anyway.
         assert_eq!(lan.inside("a", || part.status()), State::Stopped, "{line}");
         assert!(lan.inside("a", || part.last_words()).unwrap().contains("is this host's own"), "{line}");
         lan.inside("a", || {
@@ -389,7 +389,7 @@ fn what_a_host_sends_by_itself_comes_from_its_own_address() {
         lan.inside("a", || address(&format!("{ip}/{prefix}")).start()).unwrap();
         let from = lan.inside("a", || {
             let socket = UdpSocket::bind(if prefix == 24 { "0.0.0.0:0" } else { "[::]:0" }).unwrap();
-            // Nearer to the floating address than to the own one.
+            // This destination is closer to the floating address than to the host's own.
             socket.connect((format!("{start}101"), 9)).unwrap();
             socket.local_addr().unwrap().ip()
         });
@@ -403,7 +403,7 @@ fn a_capability_that_is_missing_is_named() {
     for missing in [CapabilitySet::NET_ADMIN, CapabilitySet::NET_RAW] {
         let part = address("192.0.2.100/24");
         let errors = lan.inside("a", || {
-            // Of this thread alone.
+            // Drop the capability for this thread only.
             let mut left = capabilities(None).unwrap();
             left.effective.remove(missing);
             set_capabilities(None, left).unwrap();

@@ -1,4 +1,5 @@
-//! File systems as `mount` and the kernel have them: ext4 in an image file, in a mount namespace of each test's own.
+//! Tests of file systems with the real `mount` and kernel: ext4 in an image file, with a separate mount namespace for
+//! each test.
 #![cfg(test)]
 #![cfg(target_os = "linux")]
 
@@ -20,14 +21,14 @@ use rustix::time::{ClockId, clock_gettime};
 
 use self::apart::{is_apart, not_checked, run};
 
-/// What a stop that should succeed has.
+/// The time limit of a stop that should succeed.
 const PLENTY: Duration = Duration::from_secs(20);
 
-/// A directory with an image file `disk` that has ext4, and a directory `www` to mount it on.
+/// A directory with an ext4 image file `disk` and a mount point `www`.
 struct Lab(tempfile::TempDir);
 
 impl Lab {
-    /// `None`: the test runs in its namespace instead, or this machine has no loop devices.
+    /// Returns `None` outside of the test's namespace, or if this machine has no loop devices.
     fn new(test: &str) -> Option<Self> {
         if !is_apart(test, &["--mount"]) {
             return None;
@@ -66,7 +67,7 @@ impl Lab {
     }
 }
 
-/// A loop device that was made by hand: it has a name before it is mounted.
+/// A loop device that is set up by hand, so that it has a name before it is mounted.
 struct LoopDevice(String);
 
 impl LoopDevice {
@@ -78,17 +79,17 @@ impl LoopDevice {
 }
 
 impl Drop for LoopDevice {
-    /// It goes as soon as nobody has it mounted.
+    /// The device is detached as soon as it is no longer mounted.
     fn drop(&mut self) {
         run("losetup", &["--detach", &self.0]);
     }
 }
 
-/// A process that is ended with the test.
+/// A process that is killed when dropped.
 struct Process(Child);
 
 impl Process {
-    /// A shell that does something, says `ready`, and stays.
+    /// Starts a shell script that prints `ready` and keeps running.
     fn shell(script: &str, directory: &Path) -> Self {
         let mut shell = Command::new("sh");
         let mut child = shell.args(["-c", script]).current_dir(directory).stdout(Stdio::piped()).spawn().unwrap();
@@ -206,7 +207,7 @@ fn a_service_with_mounts_of_its_own_is_named_too() {
     let test = "a_service_with_mounts_of_its_own_is_named_too";
     let Some(lab) = Lab::new(test) else { return };
     let part = lab.keeping_users(&lab.text("disk"));
-    // As systemd does it: what is unmounted on the host is unmounted there, unless somebody uses it.
+    // Share mounts as systemd does: an unmount on the host propagates to the service, unless the mount is in use there.
     assert!(run("mount", &["--make-rshared", "/"]));
     part.start().unwrap();
     let inside = format!("cd {} && echo ready && exec sleep 60", lab.text("www"));
@@ -311,7 +312,7 @@ fn where_that_is_wanted_each_look_writes_to_the_disk_and_follows_no_link_there()
     fs::write(lab.path("www/filler"), vec![1; 65 << 10]).unwrap_err();
     assert_eq!(part.status(), State::Troubled(format!("{} is full: make room there", lab.text("www"))));
     part.stop(PLENTY).unwrap();
-    // The kernel takes no file there from anybody.
+    // Nobody can create a file in procfs.
     let options = Some("x-hastmon.write".to_owned());
     let part = Filesystem::new("proc".to_owned(), lab.path("www"), Some("proc".to_owned()), options);
     part.start().unwrap();
@@ -367,7 +368,7 @@ fn a_mounted_device_that_loses_its_name_still_runs_and_is_unmounted() {
     fs::remove_file(&name).unwrap();
     assert_eq!((started, part.status()), (Ok(()), State::Runs));
     assert_eq!((part.stop(PLENTY), part.status()), (Ok(()), State::Stopped));
-    // As one that was mounted by hand: seen by its numbers while it has a name.
+    // A disk that was mounted by hand is identified by its device numbers while it has a name.
     assert!(run("mount", &[&disk.0, &lab.text("www")]));
     symlink(&disk.0, &name).unwrap();
     let seen = part.status();
@@ -420,7 +421,7 @@ fn a_file_system_that_does_not_answer_hangs_no_look_at_it() {
     let lab = tempfile::tempdir().unwrap();
     let www = lab.path().canonicalize().unwrap().join("www");
     fs::create_dir(&www).unwrap();
-    // Nobody ever answers what the kernel asks there.
+    // A FUSE server that never answers the kernel's requests.
     let mount = "mount -i -t fuse -o fd=3,rootmode=40000,user_id=0,group_id=0 silent:/www";
     let script = format!("exec 3<>/dev/fuse; {mount} {} && echo ready; exec sleep 60", www.display());
     let server = Process::shell(&script, Path::new("/"));
@@ -478,7 +479,7 @@ fn subvolumes_of_one_btrfs_come_and_go_one_by_one() {
     assert_eq!((first.status(), second.status()), (State::Runs, State::Runs));
     assert_eq!(second.stop(PLENTY), Ok(()));
     assert_eq!((first.status(), second.status()), (State::Runs, State::Stopped));
-    // A btrfs has no disk of its own in the table: another one is told from it all the same.
+    // A btrfs shows no real device number in the mount table, but another disk is still distinguished from it.
     let other = LoopDevice::new(&lab.text("disk"));
     let elsewhere = Filesystem::new(other.0.clone(), lab.path("www"), None, None);
     assert_eq!((elsewhere.status(), elsewhere.stop(PLENTY), first.status()), (State::Stopped, Ok(()), State::Runs));
@@ -507,7 +508,7 @@ fn an_nfs_export_is_left_to_the_helper_of_mount() {
     if !is_apart(test, &["--mount"]) {
         return;
     }
-    // The same programs, and a helper that mounts something else by that name.
+    // Recreate /sbin with the same programs, plus a mock NFS helper that mounts a tmpfs.
     let lab = tempfile::tempdir().unwrap();
     let [programs, www] = ["programs", "www"].map(|name| lab.path().join(name));
     fs::create_dir(&programs).unwrap();
@@ -555,7 +556,7 @@ fn what_can_never_be_mounted_is_told_before_it_is_tried() {
     for (error, expected) in cases {
         assert!(error.contains(expected), "{error}");
     }
-    // What cannot be known is not told.
+    // Devices that cannot be verified pass the check.
     assert_eq!(check("192.0.2.1:/export", lab.path(), None), "");
     assert_eq!(check("tmpfs", lab.path(), Some("tmpfs")), "");
     assert_eq!(check(image, lab.path(), None), "");

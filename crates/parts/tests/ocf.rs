@@ -1,4 +1,5 @@
-//! OCF agents: those of Debian's package resource-agents, and a small one that a test writes. Each test has its own mounts and its own network.
+//! Tests of OCF agents: those of Debian's package resource-agents, and a small one written by the tests. Each test has
+//! its own mount and network namespaces.
 #![cfg(test)]
 #![cfg(target_os = "linux")]
 
@@ -18,11 +19,11 @@ use rustix::time::{ClockId, clock_gettime};
 
 use self::apart::{not_checked, run};
 
-/// What a stop that should succeed has.
+/// The time limit of a stop that should succeed.
 const PLENTY: Duration = Duration::from_secs(30);
 const AGENTS: &str = "/usr/lib/ocf/resource.d";
 
-/// Runs the test again with mounts and a network of its own. `false` out here, where nothing is left to do.
+/// Runs the test again in its own mount and network namespaces. Returns `true` only inside them.
 fn is_apart(test: &str) -> bool {
     if !Path::new(AGENTS).join("heartbeat/IPaddr2").exists() {
         not_checked(test, "the agents are missing: apt-get install -y resource-agents");
@@ -40,7 +41,7 @@ fn part(agent: &str, parameters: &[(&str, &str)]) -> Ocf {
     Ocf::new(agent.to_owned(), parameters, "www", 1).unwrap()
 }
 
-/// Starts, looks and stops, each twice.
+/// Starts and stops the part, twice each, and checks its status after every step.
 fn goes_round(part: &Ocf) {
     assert_eq!(part.check(), Ok(()));
     assert_eq!(part.status(), State::Stopped);
@@ -54,7 +55,8 @@ fn goes_round(part: &Ocf) {
     }
 }
 
-/// The agent `test:small`: answers with its metadata, and else does what the test says. Others are not seen in this namespace.
+/// Installs the agent `test:small`, which prints its metadata and otherwise runs `script`. It hides all other agents in
+/// this namespace.
 fn small_agent(script: &str) -> tempfile::TempDir {
     assert!(run("mount", &["-t", "tmpfs", "agents", AGENTS]));
     let path = Path::new(AGENTS).join("test/small");
@@ -118,7 +120,7 @@ fn a_web_server_comes_and_goes_with_nginx() {
     }
     let lab = tempfile::tempdir().unwrap();
     let [config, pid, log] = ["conf", "pid", "log"].map(|name| lab.path().join(name).to_str().unwrap().to_owned());
-    // The agent reads it line by line, and looks at the page of figures.
+    // The agent parses the configuration line by line and fetches the status page.
     let server = "server {\nlisten 127.0.0.1:8080;\nlocation /nginx_status {\nstub_status on;\n}\n}";
     let text = format!("pid {pid};\nerror_log {log};\nevents {{ }}\nhttp {{\naccess_log off;\n{server}\n}}\n");
     fs::write(&config, text).unwrap();
@@ -136,7 +138,7 @@ fn a_database_comes_and_goes_with_pgsql() {
     if !is_apart(test) {
         return;
     }
-    // The agent waits without end for a server that does not come up.
+    // The agent waits for ever for a server that does not come up.
     std::thread::spawn(|| {
         std::thread::park_timeout(4 * PLENTY);
         eprintln!("the database did not come up");
@@ -264,7 +266,7 @@ fn a_service_that_keeps_the_output_of_its_agent_delays_nobody_and_lives_on() {
     if !is_apart("a_service_that_keeps_the_output_of_its_agent_delays_nobody_and_lives_on") {
         return;
     }
-    // It goes on writing, and tells in a file that it has survived that.
+    // The service keeps writing to its output, and updates a file to show that it survived.
     let service = "while sleep 0.1; do echo tick; echo tock >&2; date +%N > $OCF_RESKEY_place/beat; done";
     let lab = small_agent(&format!("({service}) & echo $! > $OCF_RESKEY_place/pid"));
     let part = part("test:small", &[("place", lab.path().to_str().unwrap())]);

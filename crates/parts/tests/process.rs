@@ -1,4 +1,4 @@
-//! Programs that print to a file system that is full: a small one, in a mount namespace of each test's own.
+//! Tests of programs that log to a full file system. Each test uses a small one in its own mount namespace.
 #![cfg(test)]
 #![cfg(target_os = "linux")]
 
@@ -16,15 +16,15 @@ use rustix::time::{ClockId, clock_gettime};
 
 use self::apart::{is_apart, run};
 
-/// What a stop has.
+/// The time limit of a stop.
 const WITHIN: Duration = Duration::from_secs(5);
-/// It ends at the first line that it cannot print.
+/// A script that exits at the first line that it cannot print.
 const PRINTS: &str = "while echo alive; do sleep 0.01; done";
-/// It has printed some lines more.
+/// The size of a few lines of output, in bytes.
 const SOME_LINES: u64 = 100;
 const LOGS: &str = "/var/log/hastmon";
 
-/// Whether this is the run in which /var/log has two megabytes, and /run nothing.
+/// Inside the test's namespace, mounts a 2 MB /var/log and an empty /run and returns `true`.
 fn has_small_logs(test: &str) -> bool {
     if !is_apart(test, &["--mount"]) {
         return false;
@@ -36,14 +36,14 @@ fn has_small_logs(test: &str) -> bool {
     true
 }
 
-/// This program again, as [`becomes_the_program`].
+/// Runs this test binary again, as [`becomes_the_program`].
 fn launcher() -> io::Result<Command> {
     let mut command = Command::new(std::env::current_exe()?);
     command.args(["--exact", "becomes_the_program", "--nocapture", "--"]);
     Ok(command)
 }
 
-/// No test, but what a program is started by.
+/// Not a test: the entry point through which the tests launch a program.
 #[test]
 fn becomes_the_program() {
     let mut words = std::env::args().skip_while(|word| word != "--").skip(1).peekable();
@@ -52,7 +52,7 @@ fn becomes_the_program() {
     }
 }
 
-/// `resource`: another one in each test, as their control groups are in one place.
+/// Use a different `resource` in each test, because their control groups share one directory.
 fn owner(resource: &str) -> Owner<'_> {
     Owner { resource, node: "a", number: 1 }
 }
@@ -61,7 +61,7 @@ fn program(resource: &str) -> Process {
     Process::new(["/bin/sh", "-c", PRINTS].map(str::to_owned).to_vec(), owner(resource), launcher)
 }
 
-/// Takes all that is left.
+/// Fills the log file system.
 fn fill() {
     let mut file = File::options().create(true).append(true).open("/var/log/others").unwrap();
     while file.write_all(&[b'x'; 4096]).is_ok() {}
@@ -72,7 +72,7 @@ fn length(name: &str) -> u64 {
     fs::metadata(Path::new(LOGS).join(name)).map_or(0, |file| file.len())
 }
 
-/// Waits until some lines have followed.
+/// Waits until a few more lines have been printed.
 #[track_caller]
 fn prints_on(before: u64) {
     let now = || Duration::try_from(clock_gettime(ClockId::Monotonic)).unwrap();
@@ -101,7 +101,7 @@ fn a_program_goes_on_printing_when_others_have_filled_the_file_system() {
     prints_on(before);
     let why = trouble(web.status());
     assert!(why.starts_with("the file system of /var/log/hastmon is full") && why.contains("make room"), "{why}");
-    // It has used up its room, some times over.
+    // Use up the reserved space several times.
     for _ in 0..4 {
         let mut log = File::options().append(true).open(Path::new(LOGS).join("web.log")).unwrap();
         while length("web.log") < 300 << 10 && log.write_all(&[b'y'; 1024]).is_ok() {}

@@ -1,19 +1,20 @@
-//! What is still to happen, in the order of time. What happens at the same moment happens in the order in which it was put here.
+//! The queue of future events, ordered by time. Events with the same time keep the order in which they were added.
 
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, VecDeque};
 use std::time::Duration;
 
-/// True time: since the start of the simulation, on no host's clock.
+/// True time since the start of the simulation, independent of any host's clock.
 pub(crate) type Time = Duration;
 
 type Entry = (Time, u64, usize);
 
 #[derive(Debug)]
 pub(crate) struct Agenda<T> {
-    /// When, in which order at that moment, and the place of what happens: it is large, and a heap moves its entries often.
+    /// Entries of (time, sequence number, slot of the event). Events are stored separately because they are large and a
+    /// heap moves its entries often.
     queue: BinaryHeap<Reverse<Entry>>,
-    /// The same of what was due at once when it was put here, as every other thing is: it is in order without a heap.
+    /// Entries that were already due when they were added, about half of all. They arrive in order and need no heap.
     at_once: VecDeque<Entry>,
     now: Time,
     places: Vec<Option<T>>,
@@ -44,7 +45,7 @@ impl<T> Agenda<T> {
         if at == self.now { self.at_once.push_back(entry) } else { self.queue.push(Reverse(entry)) }
     }
 
-    /// Takes the next thing that happens, unless that is after `until`.
+    /// Removes and returns the next event, unless it is due after `until`.
     pub(crate) fn next(&mut self, until: Time) -> Option<(Time, T)> {
         let firsts = self.at_once.front().into_iter().chain(self.queue.peek().map(|first| &first.0));
         let first @ (at, _, place) = *firsts.min().filter(|(at, ..)| *at <= until)?;

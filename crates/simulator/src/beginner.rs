@@ -1,5 +1,5 @@
-//! The process of a worker before it begins: it waits for an earlier worker of its resource on this host to end, and ends what one that was
-//! killed has left of its script. Decides nothing about roles.
+//! The startup phase of a worker process. It waits for an earlier worker of the same resource on this host to exit, and
+//! terminates scripts that a killed worker left behind. It makes no decisions about roles.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use crate::agenda::Time;
 use crate::kernel::ids::{HostId, Pid, ResourceId};
 use crate::kernel::{Happening, Kernel};
 
-/// How often it looks whether its time has come.
+/// How often a starting worker checks whether it may begin.
 const LOOKS_EVERY: Duration = Duration::from_millis(50);
 
 #[derive(Debug)]
@@ -18,16 +18,16 @@ pub(crate) struct Beginner {
     pub(crate) pid: Pid,
     pub(crate) host: HostId,
     pub(crate) charge: Charge,
-    /// Since when it ends what it has found. It does not listen then.
+    /// When the worker began to terminate orphaned scripts. It reads no requests during that time.
     ends_since: Option<Time>,
 }
 
-/// What follows for a beginner.
+/// The next step of a starting worker.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Next {
     Waits,
     Begins,
-    /// It is not needed any more.
+    /// The worker is no longer needed and exits.
     Ends(Parting),
 }
 

@@ -1,4 +1,5 @@
-//! Many runs with random clusters and random faults: first the faults (safety), then their end (liveness).
+//! Random runs of clusters that use protocol 0. Each run injects faults (to check safety), then ends them (to check
+//! liveness).
 
 use std::collections::BTreeMap;
 use std::collections::hash_map::RandomState;
@@ -19,38 +20,38 @@ use crate::rng::Rng;
 use crate::trace::Detail;
 use crate::world::World;
 
-/// How long there are faults in one run.
+/// How long faults are injected in one run.
 const FAULTY: Duration = Duration::from_secs(90);
-/// Then their last consequences may still show for so long; after that an operator puts everything in order.
+/// Time for the last effects of the faults to show. After it, an operator repairs everything.
 const SETTLES: Duration = Duration::from_secs(15);
-/// The resource must run within this time after that ...
+/// The resource must run within this time after the repair.
 const LIVE_WITHIN: Duration = Duration::from_secs(60);
-/// ... on one node, for this long without a break.
+/// The resource counts as recovered once it has run on one node for this long without interruption.
 const STEADY: Duration = Duration::from_secs(10);
-/// After that, processes hold no more than these ends of connections for each pair of nodes: both connections of a primary, a poll, a complaint,
-/// and one that is being made.
+/// Limit on open connection endpoints per pair of nodes after recovery: the two connections of a primary, a poll, a
+/// complaint, and one that is being established.
 const ENDS_FOR_A_PAIR: usize = 2 * 5;
 
-/// What one run came to.
+/// The result of one run.
 #[derive(Clone, Debug)]
 pub(crate) struct Outcome {
-    /// How often the resource ran on two hosts at once, and for how long at the longest.
+    /// How often the resource ran on two hosts at once.
     pub(crate) overlaps: usize,
     pub(crate) longest_overlap: Duration,
-    /// From the end of all faults until it began to run steadily.
+    /// Time from the end of all faults until the resource began to run without interruption.
     pub(crate) recovered_in: Duration,
     pub(crate) simulated: Duration,
     pub(crate) faults: BTreeMap<&'static str, usize>,
 }
 
-/// What all runs came to.
+/// The combined results of all runs.
 #[derive(Debug, Default)]
 pub(crate) struct Summary {
     pub(crate) runs: usize,
     pub(crate) runs_with_overlaps: usize,
-    /// The longest of all, and the seed of its run.
+    /// The longest overlap, and the seed of its run.
     pub(crate) longest_overlap: (Duration, u64),
-    /// Each with its seed.
+    /// The recovery time and the seed of each run.
     recoveries: Vec<(Duration, u64)>,
     simulated: Duration,
     faults: BTreeMap<&'static str, usize>,
@@ -85,33 +86,35 @@ impl Summary {
     }
 }
 
-/// Which run comes next, and what those before it came to.
+/// Chooses the seed of the next run and collects the results so far.
 #[derive(Debug)]
 struct Schedule {
     summary: Summary,
     wanted: Duration,
     begun: usize,
     fixed: Range<u64>,
-    /// `None`: the same seeds each time, so that what fails is of the change.
+    /// Source of new seeds. With `None` the seeds are always the same, so a new failure is caused by a code change.
     fresh: Option<Rng>,
     failed: Option<u64>,
 }
 
 impl Schedule {
-    /// The seed of the next run, unless there are enough, or one has failed.
+    /// The seed of the next run; `None` if enough time has been simulated or a run has failed.
     fn next(&mut self) -> Option<u64> {
         if self.failed.is_some() || self.summary.simulated >= self.wanted {
             return None;
         }
         self.begun += 1;
-        // Nine of a fixed set, then one that was never seen before.
+        // Nine seeds from the fixed set, then one new random seed.
         let fresh = self.fresh.as_mut().filter(|_| self.begun.is_multiple_of(10));
         fresh.map(|fresh| fresh.next() >> 32).or_else(|| self.fixed.next())
     }
 }
 
-/// Runs as many random clusters as take so many simulated hours, or as the environment says: `HASTMON_SIM_HOURS` sets the hours, and has
-/// every processor at work; `HASTMON_SEED` replays one run and shows it. What fails is run again to be shown.
+/// Runs random clusters for `hours` simulated hours. A failed run is repeated with tracing.
+///
+/// `HASTMON_SIM_HOURS` overrides the hours and uses all processors. `HASTMON_SEED` replays one run and prints its
+/// trace.
 pub(crate) fn run(kind: Kind, hours: f64, check: impl Fn(&Outcome) + Sync) -> Summary {
     if let Ok(seed) = std::env::var("HASTMON_SEED") {
         let seed = seed.parse().expect("HASTMON_SEED is a number");
@@ -146,7 +149,7 @@ pub(crate) fn run(kind: Kind, hours: f64, check: impl Fn(&Outcome) + Sync) -> Su
     panic!("the run with HASTMON_SEED={seed} failed, but not again: something is not deterministic");
 }
 
-/// One run after the other, until there are enough.
+/// Executes runs until the schedule has no more seeds.
 fn work_off(schedule: &Mutex<Schedule>, kind: Kind, check: &(impl Fn(&Outcome) + Sync)) {
     loop {
         let Some(seed) = schedule.lock().unwrap().next() else { return };
@@ -163,7 +166,7 @@ fn work_off(schedule: &Mutex<Schedule>, kind: Kind, check: &(impl Fn(&Outcome) +
     }
 }
 
-/// One run: a random cluster, random faults, then none.
+/// Executes one run: a random cluster with random faults, followed by recovery.
 pub(crate) fn one(seed: u64, kind: Kind, detail: Detail) -> (World, Outcome) {
     let mut rng = Rng::new(seed ^ 0x5eed);
     let (cluster, places) = random_cluster(&mut rng, kind);
@@ -191,14 +194,16 @@ pub(crate) fn one(seed: u64, kind: Kind, detail: Detail) -> (World, Outcome) {
     (world, outcome)
 }
 
-/// Two nodes that can run the resource or three, a watchdog or two; priorities, keys and roles at the start in all ways.
+/// Builds a cluster with two or three nodes that can run the resource and one or two witnesses. Priorities, key and
+/// initial roles are random.
 fn random_cluster(rng: &mut Rng, kind: Kind) -> (Cluster, Places) {
     let mut nodes =
         vec![Node::new("a", Role::Primary), Node::new("b", Role::Secondary), Node::new("w", Role::Watchdog)];
     if rng.percent(30) {
         nodes.push(Node::new("c", Role::Secondary));
     }
-    // Two complain twice as fast: the second in which a dead worker's place is empty is too long then.
+    // Two witnesses complain twice as fast, so the second needed to replace a dead worker is enough to cause a
+    // failover.
     if kind == Kind::All && rng.percent(10) {
         nodes.push(Node::new("v", Role::Watchdog));
     }

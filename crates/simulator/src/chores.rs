@@ -1,5 +1,6 @@
-//! What happens to a cluster on ordinary days, one thing at a time: maintenance as the manual has it, and the failure of one process, link or host.
-//! Decides what is done, and what the manual promises of it; whether that was kept is judged in `routine.rs`.
+//! Everyday operations on a cluster, one at a time: maintenance as the manual describes it, and the failure of one
+//! process, link or host. This module performs each operation and returns the disruption that the manual allows for it.
+//! `fair_runs.rs` checks that limit.
 
 use std::time::Duration;
 
@@ -27,14 +28,14 @@ pub(crate) enum Chore {
     Pause,
     Switchover,
     ResourceDies,
-    /// These happen to any host.
+    /// This operation and the following ones can affect any host.
     Stop,
     PowerLoss,
     NewHost,
     Isolation,
-    /// Two hosts do not hear each other, and both hear the rest.
+    /// Two hosts cannot reach each other, but both reach all other hosts.
     Cut,
-    /// A firewall forgets the connections of a host.
+    /// A firewall silently drops the existing connections of a host.
     Forget,
 }
 
@@ -61,14 +62,14 @@ impl Chore {
     ];
 }
 
-/// What a chore may cost.
+/// The disruption that an operation is allowed to cause.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Price {
-    /// So many times the resource runs nowhere,
+    /// How many times the resource may be down.
     pub(crate) interruptions: usize,
-    /// for no longer than this in all.
+    /// The maximum total downtime.
     pub(crate) lasting: Duration,
-    /// These hosts may be turned off.
+    /// The hosts that may be fenced.
     pub(crate) fenced: Vec<HostId>,
 }
 
@@ -78,30 +79,30 @@ impl Price {
     }
 }
 
-/// What messages and new workers take when a resource is moved.
+/// Time needed for messages and new workers when a resource moves.
 const HAND_OVER: Duration = Duration::from_millis(200);
-/// The longest that a daemon is away when it is started again.
+/// The maximum downtime of a daemon during a restart.
 pub(crate) const RESTART: Duration = Duration::from_millis(100);
-/// A pause is known to all after so many heartbeats; hastmonctl waits for that.
+/// Heartbeats until all nodes know of a pause. hastmonctl waits for that.
 const PAUSE_BEATS: u32 = 4;
-/// A reload is taken within so many heartbeats after the last change.
+/// A reload is accepted within this many heartbeats after the previous change.
 const RETRY_BEATS: u32 = 100;
-/// What lasts, does so for up to so many heartbeats.
+/// The maximum duration of a temporary fault, in heartbeats.
 const LASTS_BEATS: u32 = 40;
 
-/// An administrator, and the cluster that is looked after.
+/// A simulated administrator and the cluster they manage.
 #[derive(Debug)]
 pub(crate) struct Admin {
     pub(crate) rng: Rng,
     pub(crate) cluster: Cluster,
-    /// The hosts that are in the file.
+    /// The hosts listed in the configuration.
     pub(crate) voters: Vec<HostId>,
-    /// The number of changes of them.
+    /// How often the voter set has been changed.
     pub(crate) edition: u32,
 }
 
 impl Admin {
-    /// Does it, from its beginning to its end, while the resource runs on `runner`.
+    /// Performs an operation from start to finish. The resource initially runs on `runner`.
     pub(crate) fn carry_out(&mut self, world: &mut World, chore: Chore, runner: HostId) -> Price {
         let host = if self.rng.percent(40) { runner } else { self.rng.pick(&self.voters) };
         let lasts = self.beats(LASTS_BEATS);
@@ -117,7 +118,7 @@ impl Admin {
             Chore::ChangeTimes => self.change_all(world, Fault::Retime),
             Chore::ChangeScript => {
                 self.change_all(world, Fault::Reload);
-                // A new daemon has to learn the epoch first.
+                // A new daemon must first learn the epoch.
                 return Price::once(self.hand_over() + self.cluster.heartbeat);
             }
             Chore::ChangeNodes => return self.change_nodes(world, runner),
@@ -134,7 +135,7 @@ impl Admin {
                 during(world, lasts + self.hand_over(), [(Fault::StopDaemon(host), Fault::StartDaemon(host))]);
                 return if host == runner { moves } else { none };
             }
-            // Each of two votes is needed.
+            // Skipped with two nodes, because both votes are needed.
             Chore::FreezeDaemon | Chore::Cut if is_pair => {}
             Chore::PowerLoss | Chore::NewHost | Chore::Isolation if is_pair && self.cluster.fence.is_none() => {}
             Chore::FreezeDaemon => return self.freeze_daemon(world, host, runner, lasts),
@@ -149,7 +150,7 @@ impl Admin {
         none
     }
 
-    /// What a mishap may have kept from being heard is typed again.
+    /// Repeats the commands that a second fault may have caused to be lost.
     pub(crate) fn finish(&self, world: &mut World, chore: Chore) {
         let has_left = |host: &HostId| !self.voters.contains(host);
         (0..self.cluster.nodes.len())
@@ -168,19 +169,19 @@ impl Admin {
         }
     }
 
-    /// A reload that is refused is typed again.
+    /// Waits until the host would accept `config`, then applies the change. This models retrying a refused reload.
     fn reload(&self, world: &mut World, host: HostId, config: &Config, change: Fault) {
         world.until_or(self.cluster.heartbeat * RETRY_BEATS, |world| world.would_take(host, config));
         world.apply(change);
     }
 
-    /// Any time up to so many heartbeats, and often a short one.
+    /// A random duration of up to `most` heartbeats, biased towards short ones.
     pub(crate) fn beats(&mut self, most: u32) -> Duration {
         let most = self.cluster.heartbeat * self.rng.pick(&[1, most.div_ceil(8), most]);
         self.rng.between((Duration::from_millis(1), most))
     }
 
-    /// What it takes at most to stop the resource on one host, and start it on another.
+    /// The maximum time to stop the resource on one host and start it on another.
     pub(crate) fn hand_over(&self) -> Duration {
         let Mood { stop_takes, start_takes, status_takes, notices_take, .. } = self.cluster.mood;
         HAND_OVER + stop_takes.1 + start_takes.1 + status_takes.1 * 3 + notices_take.1 * 5
@@ -190,13 +191,13 @@ impl Admin {
         self.voters.iter().copied().filter(|other| *other != host).collect()
     }
 
-    /// In any order.
+    /// The voters in random order.
     fn in_turn(&mut self) -> Vec<HostId> {
         let mut left = self.voters.clone();
         (0..left.len()).map(|_| left.swap_remove(self.rng.index(left.len()))).collect()
     }
 
-    /// All at once, or one soon after the other.
+    /// Restarts the daemons, either all at once or in quick succession.
     fn restart(&mut self, world: &mut World, hosts: &[HostId]) {
         let is_at_once = self.rng.percent(50);
         for host in hosts {
@@ -212,7 +213,7 @@ impl Admin {
         world.run_for(RESTART);
     }
 
-    /// A new file is copied to each host, and put into force there by a reload or a restart.
+    /// Copies a new configuration to each host and activates it by a reload or a restart.
     fn bring_file(&mut self, world: &mut World, hosts: &[HostId], change: impl Fn(HostId) -> Fault) {
         let restarts = self.rng.percent(30);
         for host in hosts {
@@ -228,7 +229,7 @@ impl Admin {
         }
     }
 
-    /// The same change in every file, also of hosts that come later.
+    /// Makes the same configuration change on every host, including hosts that join later.
     fn change_all(&mut self, world: &mut World, change: fn(HostId) -> Fault) {
         let off = (0..self.cluster.nodes.len()).map(HostId).filter(|host| !self.voters.contains(host));
         off.for_each(|host| world.apply(change(host)));
@@ -236,7 +237,7 @@ impl Admin {
         self.bring_file(world, &hosts, change);
     }
 
-    /// One of the hosts that may come and go does so.
+    /// Adds or removes one of the spare hosts.
     fn change_nodes(&mut self, world: &mut World, runner: HostId) -> Price {
         let guests: Vec<HostId> = self.cluster.spare.iter().map(|at| HostId(*at)).filter(|at| *at != runner).collect();
         if guests.is_empty() {
@@ -264,7 +265,7 @@ impl Admin {
         Price::default()
     }
 
-    /// Some daemons are stopped meanwhile, and started again.
+    /// Pauses and resumes the resource. Some daemons are stopped and started again during the pause.
     fn pause(&mut self, world: &mut World, host: HostId, lasts: Duration) {
         world.apply(Fault::PauseResource(host, None));
         world.run_for(self.cluster.heartbeat * PAUSE_BEATS);
@@ -279,7 +280,8 @@ impl Admin {
         world.apply(Fault::ResumeResource(self.rng.pick(&self.voters)));
     }
 
-    /// Nobody renews its lease meanwhile. That costs nothing for as long as the rest of the lease lasts, and a takeover after that.
+    /// Freezes a daemon, so that it renews no lease. This causes no disruption while the lease lasts, and a takeover
+    /// after that.
     fn freeze_daemon(&self, world: &mut World, host: HostId, runner: HostId, lasts: Duration) -> Price {
         during(world, lasts, [(Fault::Freeze(host, Whom::Daemon), Fault::Thaw(host))]);
         let resource = &world.kernel.host(host).config.resources[0];
@@ -289,18 +291,19 @@ impl Admin {
         Price { fenced: vec![host], ..Price::once(timing::takeover(resource) + self.hand_over()) }
     }
 
-    /// A host is not heard for a while.
+    /// Makes a host unreachable for a while.
     fn lose(&mut self, world: &mut World, chore: Chore, host: HostId, runner: HostId, lasts: Duration) -> Price {
         let resource = &world.kernel.host(host).config.resources[0];
         let takeover = match chore {
-            // It may be back before another one has taken over, and waits for what it may have promised.
+            // The host may return before another has taken over. It then waits for any promise that its lost record may
+            // have contained.
             Chore::NewHost => timing::takeover(resource) + timing::votes_free(resource),
-            // One of two that is back just before it would be turned off listens for a primary first.
+            // With two nodes, a host that returns just before it would be fenced first listens for a primary.
             _ if self.voters.len() == 2 => timing::takeover(resource) + timing::silence_limit(resource) * 2,
             _ => timing::takeover(resource),
         };
         let others = self.others(host);
-        // Of two hosts the holder goes first, whichever cable it is.
+        // With two hosts the holder fences first, whichever host was disconnected.
         let lost = if chore == Chore::Isolation && others.len() == 1 { self.others(runner)[0] } else { host };
         if chore == Chore::Isolation {
             during(world, lasts, cuts(host, &others));
@@ -311,7 +314,8 @@ impl Admin {
             }
             world.run_for(lasts);
             world.apply(Fault::Boot(host));
-            // Without a record it waits, and does not say so while it hears a primary.
+            // A host without a vote record waits before it votes, and does not report this while it receives from a
+            // primary.
             world.run_for(if chore == Chore::NewHost && others.len() > 1 { takeover } else { Duration::ZERO });
         }
         let price = Price::once(takeover + self.cluster.heartbeat + self.hand_over());
@@ -320,7 +324,7 @@ impl Admin {
     }
 }
 
-/// Faults, and their ends after this time.
+/// Applies the first fault of each pair, runs for `lasts`, then applies the second to undo it.
 fn during(world: &mut World, lasts: Duration, faults: impl IntoIterator<Item = (Fault, Fault)>) {
     let (begin, end): (Vec<Fault>, Vec<Fault>) = faults.into_iter().unzip();
     begin.into_iter().for_each(|fault| world.apply(fault));

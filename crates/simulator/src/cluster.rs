@@ -1,4 +1,5 @@
-//! A cluster as its administrator would write it down: nodes with their roles, and the settings that matter to time.
+//! The description of a simulated cluster: its nodes, their roles and the timing settings. Generates the configuration
+//! of each node.
 
 use std::fmt::Write;
 use std::time::Duration;
@@ -24,27 +25,28 @@ pub(crate) struct Cluster {
     pub(crate) attempts: u32,
     pub(crate) start_timeout: Duration,
     pub(crate) stop_timeout: Duration,
-    /// The script knows `kill`.
+    /// Set if the script supports `kill`.
     pub(crate) kill_timeout: Option<Duration>,
     pub(crate) status_timeout: Duration,
     pub(crate) hook_timeout: Duration,
     pub(crate) key: bool,
     pub(crate) mood: Mood,
-    /// Protocol 1 and the lease, and every node is a remote of every other.
+    /// Whether the nodes use protocol 1 with the lease. Every node is then a remote of every other.
     pub(crate) lease: bool,
-    /// Nodes (by their place) that do not vote at the beginning, and are switched off: they may join later.
+    /// Indexes of the nodes that are initially powered off and do not vote. They may join later.
     pub(crate) spare: Vec<usize>,
-    /// On the way from one host to another.
+    /// Minimum and maximum network delay between two hosts.
     pub(crate) delay: (Duration, Duration),
-    /// How far clocks may be off, in millionths.
+    /// The maximum clock drift, in parts per million.
     pub(crate) drift_ppm: i64,
-    /// What the file says of the fence script, if there is one.
+    /// The configuration lines for the fence script, if there is one.
     pub(crate) fence: Option<&'static str>,
-    /// One call of it counts for all resources.
+    /// Whether one run of the fence script counts for all resources.
     pub(crate) fence_shared: bool,
-    /// The file has `node` lines, and its defaults: what is said above of times, roles and priorities does not count.
+    /// Whether the configuration uses `node` lines and their defaults. The times, roles and priorities above are then
+    /// ignored.
     pub(crate) lines: bool,
-    /// How many there are, all alike. More than one only with the lease, and without `lines`.
+    /// The number of identical resources. More than one requires the lease and does not work with `lines`.
     pub(crate) resources: usize,
 }
 
@@ -62,7 +64,7 @@ impl Node {
 }
 
 impl Cluster {
-    /// Heartbeat 1 s, complaint_count 3, timeout 2 s.
+    /// Creates a cluster with a heartbeat of 1 s, `complaint_count` 3 and a timeout of 2 s.
     pub(crate) fn new(nodes: &[Node]) -> Self {
         Self {
             nodes: nodes.to_vec(),
@@ -89,18 +91,18 @@ impl Cluster {
         }
     }
 
-    /// A primary `a`, a secondary `b`, a watchdog `w`.
+    /// A cluster with a primary `a`, a secondary `b` and a witness `w`.
     pub(crate) fn three() -> Self {
         Self::new(&[Node::new("a", Role::Primary), Node::new("b", Role::Secondary), Node::new("w", Role::Watchdog)])
     }
 
-    /// The same with the lease: what must be, stop included, takes a heartbeat at most.
+    /// Enables the lease and limits `stop` to one heartbeat.
     pub(crate) fn with_lease(mut self) -> Self {
         (self.lease, self.stop_timeout) = (true, self.heartbeat);
         self
     }
 
-    /// The file with `node` lines, for all nodes.
+    /// The configuration text with `node` lines, shared by all nodes.
     fn text_in_lines(&self, in_it: impl Fn(usize) -> bool) -> String {
         let line = |(at, node): (usize, &Node)| {
             let word = if node.role == Role::Watchdog { "witness" } else { "node" };
@@ -110,7 +112,7 @@ impl Cluster {
         format!("{lines}resource {RESOURCE} {{\n exec /bin/{RESOURCE}\n{}}}\n", self.fence.unwrap_or_default())
     }
 
-    /// The file that serves every node, when those vote that are `in_it`.
+    /// The configuration text shared by all nodes. `in_it` selects the voters by index.
     pub(crate) fn text(&self, in_it: impl Fn(usize) -> bool) -> String {
         if self.lines {
             return self.text_in_lines(in_it);
@@ -141,13 +143,14 @@ impl Cluster {
             let _ = writeln!(text, " kill_timeout {}", ms(limit));
         }
         if !self.lease {
-            // It is nothing to protocol 0, and `stop` may take as long as it here.
+            // Protocol 0 ignores the lease. It is set only so that `stop_timeout` is not longer than the lease.
             let _ = writeln!(text, " lease {}", ms(self.stop_timeout.max(self.heartbeat * self.complaint_count)));
         }
         for (at, node) in self.nodes.iter().enumerate().filter(|(at, _)| in_it(*at)) {
             let _ = write!(text, " on {} {{ role_on_start {} priority {}", node.name, node.role, node.priority);
             let others = || self.nodes.iter().enumerate().filter(|(other, _)| *other != at && in_it(*other));
-            // A watchdog polls everybody; the others connect to those that can run the resource, and listen to watchdogs.
+            // A witness polls all nodes. The others connect to the nodes that can run the resource and accept
+            // connections from witnesses.
             let remotes = others().filter(|(_, other)| self.lease || is_watchdog(node) || !is_watchdog(other));
             let friends = others().filter(|(_, other)| !self.lease && !is_watchdog(node) && is_watchdog(other));
             let list = |nodes: Vec<usize>| {
@@ -172,7 +175,7 @@ impl Cluster {
         outcome.config.unwrap_or_else(|| panic!("{told}"))
     }
 
-    /// The configuration of each node, in their order.
+    /// The configuration of each node, in node order.
     pub(crate) fn configs(&self) -> Vec<Config> {
         let all = self.text(|_| true);
         let first = self.text(|at| !self.spare.contains(&at));
@@ -181,18 +184,18 @@ impl Cluster {
         self.nodes.iter().enumerate().map(of_node).collect()
     }
 
-    /// The configuration of a node when those vote that are `in_it`.
+    /// The configuration of one node. `in_it` selects the voters by index.
     pub(crate) fn config_with(&self, node: usize, in_it: impl Fn(usize) -> bool) -> Config {
         self.config(&self.text(in_it), self.nodes[node].name)
     }
 
-    /// All hosts are switched on within the first tenth of a second.
+    /// Builds the simulation. All hosts are powered on within the first 100 ms.
     pub(crate) fn build(&self, seed: u64, detail: Detail) -> World {
         let mut rng = Rng::new(seed);
         let hosts = self.nodes.iter().zip(self.configs()).map(|(node, config)| {
             let origin = Duration::from_nanos(rng.below(1 << 45));
             let span = u64::try_from(2 * self.drift_ppm + 1).unwrap();
-            // Half of all clocks are off as far as they may be.
+            // Half of all clocks have the maximum drift.
             let drift_ppm = match rng.below(4) {
                 0 if self.lease => self.drift_ppm,
                 1 if self.lease => -self.drift_ppm,

@@ -1,5 +1,5 @@
-//! The process of a main daemon: carries out what [`Daemon`] decides, as the program does with its sockets and processes. Decides nothing
-//! but what the protocol leaves no choice about.
+//! A simulated daemon process. It executes the actions of [`Daemon`], as the real program does with sockets and
+//! processes. It makes only the decisions that the protocol dictates.
 
 mod links;
 mod originals;
@@ -28,11 +28,11 @@ use crate::kernel::network::EndId;
 use crate::kernel::{Happening, Kernel};
 use crate::process::{Life, Waker};
 
-/// A caller that has not said what it wants after this time is sent away.
+/// A client that has sent no request within this time is disconnected.
 const TALK_TIME: Duration = Duration::from_secs(5);
 /// How long it takes to read the configuration.
 const LOAD_TIME: Duration = Duration::from_millis(3);
-/// The time of day at the start of every simulation, in seconds since 1970.
+/// The wall-clock time at the start of every simulation, in seconds since 1970.
 pub(crate) const UNIX_TIME_S: u64 = 1_800_000_000;
 
 #[derive(Debug)]
@@ -41,34 +41,34 @@ pub(crate) struct DaemonProcess {
     pub(crate) host: HostId,
     pub(crate) core: Daemon,
     pub(crate) waker: Waker,
-    /// That of the core, since its last turn.
+    /// The core's next deadline, as of its last step.
     deadline: Option<Instant>,
     callers: BTreeMap<ConnId, Conn>,
     pub(crate) workers: BTreeMap<WorkerId, Pid>,
     links: Links,
     originals: BTreeMap<WorkerId, Originals>,
-    /// What it has decided at its start, until that is done.
+    /// The actions that the core returned at startup, until they are executed.
     first: Vec<Action>,
-    /// When the calls of `status` for a calm resource began.
+    /// The start time of each `status` run for a steady resource.
     checks: BTreeMap<u64, Time>,
     next_conn: u64,
-    /// What an operator was answered last.
+    /// The last reply to an operator.
     pub(crate) answer: Option<List>,
 }
 
 #[derive(Debug)]
 enum Conn {
-    /// From the network, and not heard yet.
+    /// A network connection that has not sent a request yet.
     Hearing(EndId),
-    /// Its request is with the core.
+    /// The request has been passed to the core.
     Open(EndId),
-    /// A node that speaks protocol 1.
+    /// A peer that uses protocol 1.
     Peer(EndId),
     Control,
 }
 
 impl DaemonProcess {
-    /// It acts from [`Happening::Begins`] on.
+    /// Creates the process. It executes no action before [`Happening::Begins`].
     pub(crate) fn start(kernel: &mut Kernel, pid: Pid, host: HostId, found: Found) -> Self {
         let config = kernel.host(host).config.clone();
         kernel.tell(host, "daemon", || "starts".to_string());
@@ -93,7 +93,7 @@ impl DaemonProcess {
         }
     }
 
-    /// `may_crash`: a crash that is planned for this host may happen now.
+    /// Handles one event. If `may_crash` is set, a crash scheduled for this host may happen now.
     pub(crate) fn handle(&mut self, kernel: &mut Kernel, what: Happening, may_crash: bool) -> Life {
         let first = std::mem::take(&mut self.first);
         let mut life = self.carry_out_all(kernel, first, may_crash);
@@ -137,7 +137,7 @@ impl DaemonProcess {
             }
             Happening::FenceBegins(of, node) => Some(Input::FenceLooked { resource: of.name(), node, cut_off: None }),
             Happening::FenceExited(of, node, exit) => {
-                // Of two hosts, the one that is left may not have heard of the last epochs of the one that is off.
+                // With two hosts, the survivor may not know the last epochs of the fenced host.
                 let nodes = self.core.resources().first().map_or(0, |resource| resource.settings().nodes.len());
                 for resource in kernel.resources() {
                     kernel.exclusion_of(resource).epochs_excused |= exit == Exit::Code(0) && nodes == 2;
@@ -163,7 +163,7 @@ impl DaemonProcess {
             Happening::FindRecord(resource) => {
                 let of = ResourceId::of(&resource);
                 let found = kernel.record_found((self.host, of));
-                // Who has lost its record does not know which epochs it has seen.
+                // A node that has lost its record does not know which epochs it has seen.
                 kernel.exclusion_of(of).epochs_excused |= matches!(found, Err(NotFound::Damaged(_)));
                 kernel.tell(self.host, "daemon", || format!("{}finds on disk: {found:?}", of.prefix()));
                 Some(Input::RecordFound { resource, found })
@@ -248,7 +248,7 @@ impl DaemonProcess {
                 kernel.tell(self.host, "daemon", || format!("CRASHES before {:.60}", format!("{action:?}")));
                 return Life::Ends;
             }
-            // Nobody would be left to stop the resource.
+            // Do not crash after killing a worker: no process would be left to stop the resource.
             may_crash &= !matches!(action, Action::KillWorker(_));
             if self.carry_out(kernel, action) == Life::Ends {
                 return Life::Ends;
@@ -306,7 +306,7 @@ impl DaemonProcess {
                 let config = Box::new(kernel.host(self.host).config.clone());
                 kernel.after(LOAD_TIME, self.pid, Happening::Loaded(config));
             }
-            // Nobody has a name there, and nothing is measured.
+            // The simulation has no host names and no metrics.
             Action::Adopt | Action::RecordNames(_) | Action::CountStatus(..) => {}
             Action::Event(resource, event) => kernel.tell(self.host, "daemon", || {
                 format!("{}{event}", resource.as_deref().map_or(ResourceId::FIRST, ResourceId::of).prefix())
@@ -373,7 +373,8 @@ impl DaemonProcess {
         originals
     }
 
-    /// A worker has copies of the connections to secondaries among originals: they outlive the daemon.
+    /// Passes the connections to legacy secondaries to the workers. A worker has copies of them, so they outlive the
+    /// daemon.
     pub(crate) fn leave_connections(&self, kernel: &mut Kernel) {
         for (id, worker) in &self.workers {
             if let Some(originals) = self.originals.get(id)

@@ -1,5 +1,5 @@
-//! Whom the fence script is called for, and what follows: a holder that a majority has not heard for a whole lease, and nobody else.
-//! Two hosts alone are in `fence_tests/pairs.rs`.
+//! Tests of which node is fenced, and of what follows. Only a holder that has been silent to a quorum for a whole lease
+//! may be fenced. Two-node clusters are tested in `fence_tests/pairs.rs`.
 
 use std::time::Duration;
 
@@ -24,7 +24,7 @@ const SEEDS: u64 = 6;
 const FENCE: &str = " fence /bin/fence\n";
 const REQUIRED: &str = " fence /bin/fence\n fence_required on\n";
 
-/// The resource runs on `a`, of these nodes.
+/// A cluster of these nodes in which the resource runs on `a`.
 fn running_on(nodes: &[Node], fence: &'static str, seed: u64) -> World {
     let mut cluster = Cluster::new(nodes).with_lease();
     cluster.fence = Some(fence);
@@ -47,7 +47,7 @@ fn cut(world: &mut World, one: HostId, other: HostId) {
     world.apply(Fault::Cut(other, one));
 }
 
-/// Who was fenced, by whom.
+/// Each fencing so far, as (fencing host, target).
 fn fenced(world: &World) -> Vec<(HostId, HostId)> {
     assert_eq!(world.kernel.exclusion.violations, []);
     world.kernel.fences.done.iter().map(|(_, by, whom)| (*by, *whom)).collect()
@@ -62,7 +62,7 @@ fn set_fence(world: &mut World, host: HostId, fence: Behaviour, takes: Duration)
     world.apply(Fault::SetMood(host, Box::new(mood)));
 }
 
-/// Its worker has stopped the resource, and cannot tell anybody.
+/// The worker has stopped the resource, but cannot report that to other nodes.
 #[test]
 fn a_holder_whose_daemon_stays_dead_is_fenced() {
     for seed in 0..SEEDS {
@@ -130,7 +130,7 @@ fn of_two_that_want_to_take_over_none_fences_the_other() {
 fn a_primary_that_has_lost_its_power_is_fenced_while_its_votes_are_waited_for() {
     for seed in 0..SEEDS {
         let mut cluster = Cluster::three().with_lease();
-        // Its votes are bound for 33 s.
+        // The votes stay bound for the lease plus the longer stop budget.
         cluster.stop_timeout = BEAT * 3;
         cluster.fence = Some(FENCE);
         let mut world = cluster.build(seed, Detail::Story);

@@ -1,4 +1,5 @@
-//! An operator has had a node start the resource without votes, and another node runs it, or would: when they hear each other one goes on.
+//! Tests in which an operator forces a start without votes while another node runs the resource or could start it. Once
+//! the nodes reach each other, only one continues.
 
 use std::time::Duration;
 
@@ -16,7 +17,7 @@ const B: HostId = HostId(1);
 const W: HostId = HostId(2);
 const SEEDS: u64 = 12;
 
-/// It runs on `a`.
+/// A cluster in which the resource runs on `a`.
 fn running(seed: u64) -> World {
     let nodes = [Node::new("a", Role::Primary), Node::new("b", Role::Secondary), Node::new("w", Role::Watchdog)];
     let mut world = Cluster::new(&nodes).with_lease().build(seed, Detail::Story);
@@ -57,7 +58,7 @@ fn a_node_for_which_votes_were_kept_starts_nothing_that_was_forced_elsewhere_mea
         set_cut(&mut world, false, A, B);
         for _ in 0..30 {
             world.run_for(BEAT);
-            // `a` is to be primary, and gets it from `b` in order.
+            // `a` is configured as primary and gets the resource from `b` by an orderly handover.
             assert!(world.kernel.exclusion.running().len() < 2, "seed {seed}");
         }
     }

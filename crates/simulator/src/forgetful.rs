@@ -1,5 +1,6 @@
-//! Hosts that forget: guests whose clock stood still, clocks that are slewed, records of votes that are gone. Chosen apart from the other faults of a
-//! storm. Decides what goes wrong and when; never whether that was borne well.
+//! Faults in which a host loses time or state: stopped clocks of virtual machines, slewed clocks and lost vote records.
+//! They are chosen independently of the other faults of a random run. This module only chooses faults; it does not
+//! check the result.
 
 use std::time::Duration;
 
@@ -12,10 +13,10 @@ use crate::kernel::host::MOST_SLEWED_PPM;
 use crate::kernel::ids::HostId;
 use crate::rng::Rng;
 
-/// So many of a hundred steps of a storm bring one of these.
+/// The percentage of steps of a random run that add one of these faults.
 const PERCENT: u64 = 40;
 
-/// What goes wrong next, if anything.
+/// The next faults to inject, if any.
 pub(crate) fn next(rng: &mut Rng, weather: Weather, cluster: &Cluster, voters: &[HostId]) -> Vec<(Time, Fault)> {
     if !rng.percent(PERCENT) {
         return Vec::new();
@@ -23,7 +24,8 @@ pub(crate) fn next(rng: &mut Rng, weather: Weather, cluster: &Cluster, voters: &
     let (now, beat) = (Duration::ZERO, cluster.heartbeat);
     let lasts = rng.between((beat / 100, beat * 12));
     let host = rng.pick(voters);
-    // What was promised to a node before its clock stood still is over for all others: only who runs nothing bears that.
+    // While a node's clock is stopped, the votes bound to it expire on all other nodes. That is safe only for a node
+    // that runs nothing.
     let watches = cluster.nodes[host.0].role == Role::Watchdog;
     match rng.below(if weather == Weather::Beyond { 5 } else { 4 }) {
         0 => {

@@ -1,5 +1,5 @@
-//! Clusters with the lease whose hosts forget: a clock that stood still, clocks that are slewed, records of votes that are gone, and a primary that dies
-//! while its resource is paused.
+//! Tests of the lease with stopped clocks, slewed clocks, lost vote records, and a primary that dies while its resource
+//! is paused.
 
 use std::time::Duration;
 
@@ -21,7 +21,7 @@ fn node(name: &'static str, role: Role, priority: i32) -> Node {
     Node { priority, ..Node::new(name, role) }
 }
 
-/// Three nodes, of which `a` runs the resource. Its workers rest by then.
+/// A cluster in which the resource runs on `a` and has become steady.
 fn running(seed: u64, nodes: &[Node]) -> World {
     let mut world = Cluster::new(nodes).with_lease().build(seed, Detail::Story);
     world.until(BEAT * 9, "it runs on a", |world| world.runs_on(A));
@@ -41,7 +41,8 @@ fn overlap(world: &World) -> Duration {
     world.kernel.exclusion.longest_overlap(world.now())
 }
 
-/// A guest is paused for ten heartbeats, and its clock with it: the lease that it believes in is long over.
+/// A virtual machine is paused together with its clock. When it resumes, the lease it believes to hold has long
+/// expired.
 #[test]
 fn a_guest_whose_clock_stood_still_stops_as_soon_as_it_hears_of_the_later_lease() {
     for (priorities, alone) in [((10, 20), false), ((20, 10), false), ((100, 100), false), ((10, 20), true)] {
@@ -61,7 +62,7 @@ fn a_guest_whose_clock_stood_still_stops_as_soon_as_it_hears_of_the_later_lease(
             world.run_for(BEAT * 5);
             world.apply(Fault::Resume(A));
             world.run_for(BEAT * 20);
-            // It asks at its next heartbeat, and `stop` takes its time.
+            // The node learns of the new lease at its next heartbeat, and `stop` then needs some time.
             let (overlap, most) = (overlap(&world), BEAT * 5 / 4);
             assert!(overlap <= most, "{priorities:?}, cut off from b: {alone}, seed {seed}: {overlap:?}");
             assert!(world.has_run_for(BEAT * 5), "{priorities:?}, {alone}, {seed}");
@@ -69,7 +70,8 @@ fn a_guest_whose_clock_stood_still_stops_as_soon_as_it_hears_of_the_later_lease(
     }
 }
 
-/// chronyd slews by up to 8.3 %, one host or the others, and `stop` takes nearly all its time.
+/// chronyd slews the clock of the holder or of the other hosts by up to 8.3 %, and `stop` takes nearly its whole
+/// budget.
 #[test]
 fn slewed_clocks_never_let_it_run_twice() {
     for (who, ppm) in [(&[A][..], -MOST_SLEWED_PPM), (&[B, W], MOST_SLEWED_PPM)] {
@@ -89,8 +91,8 @@ fn slewed_clocks_never_let_it_run_twice() {
     }
 }
 
-/// `a` and `b` are both to be primary and do not reach each other; `w`, which has voted for `a`, comes back without its state directory, or with
-/// that of a while ago.
+/// `a` and `b` are both configured as primary and cannot reach each other. `w`, which has voted for `a`, restarts with
+/// an empty or outdated state directory.
 #[test]
 fn a_voter_that_has_lost_its_records_helps_nobody_to_a_second_lease() {
     for is_old in [false, true] {
@@ -98,7 +100,7 @@ fn a_voter_that_has_lost_its_records_helps_nobody_to_a_second_lease() {
             let nodes = [node("a", Role::Primary, 10), node("b", Role::Primary, 20), node("w", Role::Watchdog, 100)];
             let mut world = running(seed, &nodes);
             if is_old {
-                // Another lease has begun since the copy was made.
+                // A new lease begins after the snapshot is taken.
                 world.apply(Fault::KillDaemon(W));
                 world.apply(Fault::OldRecords(W));
                 world.apply(Fault::OldRecords(W));
@@ -126,7 +128,7 @@ fn a_voter_that_has_lost_its_records_helps_nobody_to_a_second_lease() {
     }
 }
 
-/// Containers without volumes, started anew one after the other.
+/// This models containers without volumes that are restarted one after the other.
 #[test]
 fn voters_that_lose_their_records_one_after_the_other_cost_the_resource_nothing() {
     for seed in 0..20 {
@@ -153,7 +155,7 @@ fn a_new_cluster_begins_at_once_when_all_are_there_and_after_a_hold_when_one_is_
         let mut world = cluster.build(seed, Detail::Story);
         world.run_for(Duration::from_millis(100));
         world.apply(Fault::PowerLoss(W));
-        // Both ask for the votes in the moment when they are free, and b may get them.
+        // Both nodes request the votes at the moment they become free, so b may win.
         let took = world.until(BEAT * 9, "it runs", |world| world.runs_on(A) || world.runs_on(B));
         assert!(took <= BEAT * 11 / 2, "{seed}, without w: {took:?}");
     }
@@ -168,31 +170,31 @@ fn a_primary_that_dies_during_a_pause_with_an_end_is_replaced_after_it() {
         world.apply(Fault::PowerLoss(A));
         world.run_for(BEAT * 7);
         assert!(!world.runs_on(B), "{seed}: the pause is not over");
-        // The votes are free after their hold of 4 s and 1 %, and b stands after the complaints.
+        // The votes become free after their hold of 4 s plus 1 %, and b campaigns after the complaints.
         world.until(BEAT * 7, "it runs on b", |world| world.runs_on(B));
     }
 }
 
-/// What `--for` is there for: a daemon that is upgraded, and perhaps not back in time.
+/// The use case of `--for`: a daemon is upgraded and may not return in time.
 #[test]
 fn what_is_left_running_in_a_pause_with_an_end_is_not_started_elsewhere_after_it() {
     for seed in 0..20 {
         let mut world = running(seed, &Cluster::three().nodes);
         world.apply(Fault::PauseResource(B, Some(BEAT * 8)));
-        // `hastmonctl pause` waits until the votes are kept.
+        // `hastmonctl pause` waits until the votes are pinned.
         world.run_for(BEAT * 5 / 2);
         world.apply(if seed % 2 == 0 { Fault::StopDaemon(A) } else { Fault::KillDaemon(A) });
         world.run_for(BEAT * (2 + u32::try_from(seed).unwrap()));
         world.apply(Fault::StartDaemon(A));
         world.run_for(BEAT * 20);
-        // A daemon that is killed cannot have the votes kept for longer than the pause and a lease.
+        // A killed daemon cannot extend the pin beyond the pause plus one lease.
         let is_too_late = seed % 2 == 1 && seed >= 7;
         assert_eq!(world.kernel.exclusion.changes.len(), if is_too_late { 3 } else { 1 }, "{seed}");
         assert_eq!(world.kernel.exclusion.overlaps, [], "{seed}");
     }
 }
 
-/// Once more what an operator does who is done early.
+/// An operator finishes the maintenance early and resumes the resource.
 #[test]
 fn votes_are_free_in_time_when_a_long_pause_is_ended_early() {
     for seed in 0..10 {

@@ -1,4 +1,5 @@
-//! All that is outside of the daemons and workers: time, hosts, and what one process tells another. Its sides are in the folder. Carries; decides nothing about roles.
+//! The simulated environment of daemons and workers: time, hosts and communication between processes. The submodules
+//! implement its parts. It makes no decisions about roles.
 
 pub(crate) mod channels;
 pub(crate) mod disk;
@@ -33,7 +34,7 @@ use crate::kernel::scripts::{Script, ScriptId, Step};
 use crate::rng::Rng;
 use crate::trace::Trace;
 
-/// Something that will happen.
+/// A scheduled event.
 #[derive(Debug)]
 pub(crate) enum What {
     Process(Pid, Happening),
@@ -45,7 +46,7 @@ pub(crate) enum What {
     },
     Script(ScriptId, Step),
     Fence(FenceId, fences::Step),
-    /// A record is on the disk of a host.
+    /// A write to the disk of a host completes.
     Disk {
         host: HostId,
         pid: Pid,
@@ -59,10 +60,10 @@ pub(crate) enum What {
     Fault(Fault),
 }
 
-/// Something that happens to a process.
+/// An event delivered to a process.
 #[derive(Debug)]
 pub(crate) enum Happening {
-    /// A timer, if it is still the newest one.
+    /// A timer fires. It counts only if its generation is still the current one.
     Wake(u64),
     /// A daemon has been started.
     Begins,
@@ -70,39 +71,39 @@ pub(crate) enum Happening {
     Established(EndId),
     Readable(EndId),
     Closed(EndId),
-    /// A connection to another node has had its time to be answered.
+    /// The timeout for a reply on an outbound connection has expired.
     CallDeadline(EndId),
-    /// A caller has had its time to speak.
+    /// The timeout for a client's request has expired.
     TalkDeadline(ConnId),
     HookExited(u64, Exit),
-    /// The fence script is called for a node.
+    /// The fence script starts for a node.
     FenceBegins(ResourceId, String),
-    /// It has ended.
+    /// The fence script has exited.
     FenceExited(ResourceId, String, Exit),
     FromWorker(WorkerId, FromWorker),
-    /// There is something in the channel of a worker.
+    /// A message is waiting in the worker's channel.
     ToWorker,
-    /// A worker without a daemon tells an original over this connection that it is stopping.
+    /// A worker without a daemon notifies a legacy node over this connection that it is stopping.
     Beat(EndId),
     Control(Request),
     Terminate,
     Hangup,
-    /// What is on the disk shall be looked at.
+    /// The read of a resource's vote record completes.
     FindRecord(String),
-    /// A record is on the disk, or why not.
+    /// The result of writing a vote record.
     Recorded((ResourceId, u64), Result<(), String>),
-    /// The record of a pause is on the disk, or why not.
+    /// The result of writing a pause record.
     PauseRecorded((ResourceId, u64), Result<(), String>),
     /// The configuration has been read again.
     Loaded(Box<Config>),
 }
 
-/// What a worker tells its daemon.
+/// A message on the channel from a worker to its daemon.
 #[derive(Debug)]
 pub(crate) enum FromWorker {
     Started(Pid),
     Said(Account),
-    /// Not by the worker: nothing else is on its way.
+    /// All pending messages of the worker have been read. The kernel sends this, not the worker.
     HeardOut,
     Gone(WorkerExit),
 }
@@ -115,26 +116,26 @@ pub(crate) struct Kernel {
     pub(crate) hosts: Vec<Host>,
     pub(crate) agenda: Agenda<What>,
     pub(super) ends: BTreeMap<EndId, End>,
-    /// Ways on which nothing gets through, in one direction.
+    /// The network paths (from, to) on which nothing is delivered.
     pub(super) cuts: BTreeSet<(HostId, HostId)>,
     pub(super) delay: (Duration, Duration),
-    /// Ways on which everything takes up to so much longer.
+    /// The maximum extra delay of each slow network path.
     pub(super) slow: BTreeMap<(HostId, HostId), Duration>,
     pub(super) scripts: BTreeMap<ScriptId, Script>,
     pub(crate) fences: Fences,
-    /// Of the first resource,
+    /// Tracks where the first resource runs.
     pub(crate) exclusion: Exclusion,
-    /// and of the others.
+    /// Tracks where the other resources run.
     neighbours: Vec<Exclusion>,
-    /// Nodes speak protocol 1 and take the lease; otherwise protocol 0.
+    /// Whether the nodes use protocol 1 with the lease. Otherwise they use protocol 0.
     pub(crate) lease: bool,
-    /// By worker.
+    /// The channel of each worker.
     pub(crate) channels: BTreeMap<Pid, Channel>,
-    /// Processes that have not begun yet.
+    /// Processes that were spawned but are not running yet.
     pub(super) beginning: BTreeMap<Pid, HostId>,
-    /// Workers that their daemon kills.
+    /// Workers that their daemon has asked to kill.
     pub(super) to_kill: Vec<Pid>,
-    /// How often a daemon has called `status` for a calm resource.
+    /// How often a daemon has run `status` for a steady resource.
     pub(crate) checks: usize,
     /// How often a daemon has adopted a worker.
     pub(crate) adoptions: usize,
@@ -200,7 +201,7 @@ impl Kernel {
         resource.0.checked_sub(1).map_or(&mut self.exclusion, |at| &mut self.neighbours[at])
     }
 
-    /// What was promised of any resource and not kept, in words.
+    /// Describes every violated guarantee, for all resources.
     pub(crate) fn broken(&self) -> Vec<String> {
         let all = self.resources().zip(self.exclusions());
         all.flat_map(|(resource, of)| of.broken().into_iter().map(move |what| resource.prefix() + &what)).collect()
@@ -210,7 +211,7 @@ impl Kernel {
         self.host(host).clock.read(self.now)
     }
 
-    /// Tells something about a host or one of its processes.
+    /// Adds a trace line about a host or one of its processes.
     pub(crate) fn tell(&mut self, host: HostId, who: &str, what: impl FnOnce() -> String) {
         if self.trace.is_off() {
             return;
@@ -245,7 +246,7 @@ impl Kernel {
         }
     }
 
-    /// Takes the lock on the resource of a host, if nobody else has it.
+    /// Takes the lock of a resource on a host, unless another process holds it. Returns whether `pid` holds it now.
     pub(crate) fn lock(&mut self, site: Site, pid: Pid) -> bool {
         *self.share_mut(site).lock.get_or_insert(pid) == pid
     }

@@ -1,4 +1,5 @@
-//! Clusters with the lease: what must take how long, and a fixed set of random runs. Long runs are made from the command line.
+//! Tests of clusters with the lease: timing guarantees and a fixed set of random runs. Long runs are started from the
+//! command line.
 
 use std::time::Duration;
 
@@ -31,14 +32,14 @@ fn never_twice(world: &World) {
     assert_eq!(world.kernel.exclusion.violations, []);
 }
 
-/// The longest time that it took of many seeds.
+/// The longest duration over many seeds.
 fn worst(seeds: u64, once: impl Fn(u64) -> Duration) -> Duration {
     (0..seeds).map(once).max().unwrap_or_default()
 }
 
 #[test]
 fn loss_of_power_is_made_good_when_the_votes_are_free() {
-    // The hold of 4 s and 1 % from the last renewal on, and the scripts.
+    // The hold of 4 s plus 1 %, counted from the last renewal, plus the time for the scripts.
     let worst = worst(50, |seed| takeover(seed, BEAT));
     assert!(worst <= Duration::from_millis(4_300), "{worst:?}");
 }
@@ -89,7 +90,7 @@ fn a_daemon_that_is_killed_and_started_again_costs_the_resource_nothing() {
                 world.run_for(away);
                 world.apply(Fault::StartDaemon(A));
             }
-            // One that makes way has its time, however short the lease is.
+            // `leave` extends the lease, so the next daemon has enough time however short the lease is.
             world.run_for(BEAT * 3);
             world.apply(Fault::Leave(A, BEAT * 3 / 2));
             world.run_for(BEAT * 9);
@@ -157,7 +158,7 @@ fn a_switchover_takes_no_longer_than_the_scripts() {
 fn a_node_that_wants_it_for_itself_gets_it_whatever_its_priority_and_back_again() {
     let worst = worst(20, |seed| {
         let mut world = running(seed);
-        // Asked on a secondary, for itself: from the better node to the worse one, and from that to the better one.
+        // Request the switchover on the secondary itself: first from the preferred node to the other, then back.
         world.apply(Fault::Switchover(B, Some(B)));
         let there = world.until(BEAT * 3, "it runs on b", |world| world.runs_on(B));
         world.run_for(BEAT * 3);
@@ -170,7 +171,7 @@ fn a_node_that_wants_it_for_itself_gets_it_whatever_its_priority_and_back_again(
     assert!(worst <= Duration::from_millis(200), "{worst:?}");
 }
 
-/// Whether it runs somewhere all the time from then on.
+/// Waits until the resource has run on one host for five heartbeats without interruption.
 fn runs_again_within(world: &mut World, span: Duration) {
     world.until(span, "it runs again", |world| world.has_run_for(BEAT * 5));
 }
@@ -248,7 +249,8 @@ fn on_ordinary_days_nothing_is_interrupted_without_need() {
     assert_eq!(proof::many(&plan).broken, None);
 }
 
-/// A `status` that takes longer than a heartbeat keeps it awake, and makes it speak between two renewals.
+/// A `status` that takes longer than a heartbeat keeps the resource from becoming steady, so the worker reports between
+/// two renewals.
 #[test]
 fn a_frozen_worker_is_replaced_in_time_though_it_has_spoken_since_its_last_renewal() {
     for seed in 0..8 {
@@ -309,7 +311,8 @@ fn who_takes_the_primary_over_from_a_dead_daemon_stops_it_when_its_role_changes_
         world.apply(Fault::KillDaemon(A));
         world.run_for(BEAT / 10);
         world.apply(Fault::StartDaemon(A));
-        // Its worker has said by then that what runs goes on, and has not begun yet, or has just.
+        // By then the worker has reported that the resource keeps running. The new role has not begun yet, or has only
+        // just begun.
         world.run_for(Duration::from_millis(5 * at));
         world.apply(Fault::Operator(A, Role::Init));
         world.until(BEAT * 7, "it runs on b", |world| world.runs_on(B));

@@ -1,7 +1,7 @@
-//! Whole clusters on a virtual clock: what an administrator relies on, with exact times, and random faults.
+//! Tests of clusters that use protocol 0: exact timing guarantees, and random faults.
 //!
-//! `HASTMON_SEED=7 cargo test -p hastmon-simulator crash -- --nocapture` shows one random run;
-//! `HASTMON_SIM_HOURS=100` makes the random tests simulate that many hours each (add `--release`).
+//! `HASTMON_SEED=7 cargo test -p hastmon-simulator crash -- --nocapture` shows one random run. `HASTMON_SIM_HOURS=100`
+//! makes each random test simulate that many hours (add `--release`).
 
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ const A: HostId = HostId(0);
 const B: HostId = HostId(1);
 const W: HostId = HostId(2);
 const C: HostId = HostId(3);
-/// No test waits longer for anything.
+/// The longest time that a test waits for anything.
 const LONG: Duration = s(120);
 
 const fn s(s: u64) -> Duration {
@@ -35,7 +35,7 @@ fn three(seed: u64) -> World {
     running(&Cluster::three(), seed)
 }
 
-/// `a` was a secondary before, and is told to be primary.
+/// Starts the cluster with `a` as a secondary, then makes it primary.
 fn running(cluster: &Cluster, seed: u64) -> World {
     let mut cluster = cluster.clone();
     cluster.nodes[0].role = Role::Secondary;
@@ -54,12 +54,12 @@ fn four(seed: u64) -> World {
     running(&Cluster::new(&nodes), seed)
 }
 
-/// Never in this test did it run on two hosts.
+/// Asserts that the resource has never run on two hosts at once.
 fn never_twice(world: &World) {
     assert_eq!(world.kernel.exclusion.overlaps, [], "it ran on two hosts at once");
 }
 
-/// The same with many seeds: prints and returns the median and the worst.
+/// Runs a measurement with many seeds, then prints and returns the median and the maximum.
 fn measure(what: &str, seeds: u64, once: impl Fn(u64) -> Duration) -> (Duration, Duration) {
     let mut took: Vec<Duration> = (0..seeds).map(once).collect();
     took.sort();
@@ -68,8 +68,9 @@ fn measure(what: &str, seeds: u64, once: impl Fn(u64) -> Duration) -> (Duration,
     (median, worst)
 }
 
-/// The settings promise a takeover within five heartbeats; scripts and messages come on top. On `a` and `b` a script takes at most 20 ms, a
-/// message 2 ms: the complaint, two more notices, the role, a check and the start itself.
+/// The settings guarantee a takeover within five heartbeats, plus the time for scripts and messages. A script takes at
+/// most 20 ms and a message 2 ms. The steps are the complaint, two more notifications, the role change, a status check
+/// and the start.
 const TAKEOVER: Duration = s(5);
 const AROUND: Duration = ms(100);
 
@@ -152,7 +153,7 @@ mod takeover {
             takeovers += usize::from(now.is_some() && now != primary);
             primary = now;
         }
-        // Each node tries, then holds off for complaint_interval, 60 s: in 300 s at most five times each.
+        // Each node tries, then waits for `complaint_interval` (60 s). That allows at most five attempts each in 300 s.
         assert!((3..=11).contains(&takeovers), "{takeovers} takeovers");
         world.apply(Fault::SetMood(B, Box::new(Mood::good())));
         world.until(s(130), "it runs on b", |world| world.runs_on(B));
@@ -163,7 +164,7 @@ mod takeover {
         let mut world = three(4);
         world.apply(Fault::SetMood(A, Box::new(Mood { start: Behaviour::Fails(1), ..Mood::good() })));
         world.apply(Fault::ResourceDies(A));
-        // Five attempts in five heartbeats, then four complaints at least.
+        // Five attempts in five heartbeats, then at least four complaints.
         world.until(s(12), "it runs on b", |world| world.runs_on(B));
         never_twice(&world);
     }
@@ -182,7 +183,7 @@ mod stopping {
             never_twice(&world);
             took
         });
-        // A hook that is ended for it takes up to 10 ms, stop up to 20 ms.
+        // Terminating a running hook takes up to 10 ms, and `stop` up to 20 ms.
         assert!(worst <= ms(35), "{worst:?}");
     }
 
@@ -238,7 +239,7 @@ mod stopping {
         for seed in 0..20 {
             let mut cluster = Cluster::three();
             cluster.mood.stop_takes = (ms(500), ms(4_900));
-            // Of two equals the one yields that is called first.
+            // With equal priorities, the node that is contacted first would yield.
             cluster.nodes[1].priority = 50;
             let mut world = running(&cluster, seed);
             world.apply(Fault::Operator(B, Role::Primary));
@@ -357,7 +358,7 @@ mod primary {
     }
 }
 
-/// What protocol 0 cannot promise: measured here, so that the lease shows what it is worth.
+/// Cases that protocol 0 does not handle safely. They are measured here for comparison with the lease.
 mod not_promised {
     use super::*;
 
@@ -418,7 +419,7 @@ mod not_promised {
 mod random {
     use super::*;
 
-    /// Simulated hours of each test, unless `HASTMON_SIM_HOURS` says otherwise: a debug build does one in about 2 s.
+    /// Simulated hours per test, unless `HASTMON_SIM_HOURS` is set. A debug build simulates one hour in about 2 s.
     const HOURS: f64 = 1.0;
 
     #[test]

@@ -1,5 +1,5 @@
-//! What a file of `node` lines promises with its defaults: a cluster that starts by itself, and for which the loss of any one host is an interruption
-//! no longer than `hastmonctl check` says.
+//! Tests of the defaults for a configuration with `node` lines. The cluster starts by itself, and losing any one host
+//! causes no more downtime than `hastmonctl check` predicts.
 
 use std::time::Duration;
 
@@ -30,7 +30,7 @@ fn pair(more: &'static str) -> Cluster {
     cluster(&[Node::new("a", Role::Secondary), Node::new("b", Role::Secondary)], more)
 }
 
-/// What `hastmonctl check` says.
+/// The forecast that `hastmonctl check` prints.
 fn check(cluster: &Cluster) -> Consequences {
     let configs = cluster.configs();
     let of = |config: &hastmon_core::config::Config| {
@@ -42,7 +42,7 @@ fn check(cluster: &Cluster) -> Consequences {
     consequences::consequences(&configs[0].resources[0], &nodes)
 }
 
-/// It runs, and has for some time.
+/// A cluster in which the resource has run for some time, and the host that runs it.
 fn running(cluster: &Cluster, seed: u64) -> (World, HostId) {
     let mut world = cluster.build(seed, Detail::Story);
     world.until(BEAT * 10, "it runs by itself", |world| !world.kernel.exclusion.running().is_empty());
@@ -65,7 +65,7 @@ fn the_loss_of_any_one_host_interrupts_for_no_longer_than_check_says() {
         if lost == runs_on {
             let took =
                 world.until(BEAT * 30, "it runs elsewhere", |world| !world.kernel.exclusion.running().is_empty());
-            // Until then others hear of it, and the script says that nothing runs there.
+            // The extra time is for the other nodes to notice, and for `status` to confirm that nothing runs there.
             assert!(took <= said + BEAT / 2, "{took:?} instead of {said:?}, seed {seed}");
         } else {
             world.run_for(BEAT * 20);

@@ -1,18 +1,21 @@
-//! A deterministic simulator: whole clusters on one virtual clock.
+//! A deterministic simulator that runs whole clusters on one virtual clock.
 //!
-//! Each node has a real [`Daemon`](hastmon_core::daemon::Daemon) and its real [`Guardian`](hastmon_core::guardian::Guardian)s; around them are
-//! a network that behaves like TCP, disks, scripts that take their time and fail, and faults. Everything that is left to chance comes from one
-//! seed, so that a run can be replayed.
+//! Each node has a real [`Daemon`](hastmon_core::daemon::Daemon) and real
+//! [`Guardian`](hastmon_core::guardian::Guardian)s. The TCP-like network, the disks, the scripts and the faults are
+//! simulated. All randomness comes from one seed, so a run can be replayed.
 //!
-//! - [`cluster`]: a configuration, and from it a [`world::World`];
-//! - [`world`]: the loop, and what faults do to processes; [`kernel::faults`]: what can go wrong; [`storm`], with [`forgetful`] and [`restarts`]: random
-//!   plans of it for the lease, `plans` for protocol 0, in tests;
-//! - [`daemon_process`], [`beginner`], [`worker_process`]: the shells around the state machines, as in the program;
-//! - [`kernel`]: what is around the processes: hosts, their disks and scripts, the network;
-//! - [`proof`]: many random runs with the lease; `campaign`: the same with protocol 0, in tests; `traps`: stories for single rules;
-//! - [`routine`], with [`chores`] and [`mishaps`]: ordinary days, on which nothing is interrupted without need;
-//! - [`kernel::exclusion`]: where the resource runs, and whether ever twice;
-//! - [`agenda`], [`rng`], [`trace`]: time, chance and memory.
+//! - [`cluster`]: describes a cluster and builds a [`world::World`] from it.
+//! - [`world`]: the event loop, and the effect of faults on processes. [`kernel::faults`] lists the faults.
+//! - `random_faults`, `state_loss`, `restarts`: random fault plans for the lease. `legacy_fault_plans`: the same for
+//!   protocol 0, in tests.
+//! - [`daemon_process`], `worker_startup`, [`worker_process`]: the processes around the state machines, as in the real
+//!   program.
+//! - [`kernel`]: the environment of the processes: hosts, disks, scripts and the network.
+//! - `lease_runs`: many random runs with the lease. `legacy_runs`: the same with protocol 0, in tests.
+//!   `rule_scenarios`: scripted scenarios for single rules.
+//! - `fair_runs`, `maintenance`, `second_faults`: everyday operations, which must cause no unnecessary interruption.
+//! - [`kernel::exclusion`]: checks that a resource never runs on two hosts.
+//! - `event_queue`, [`rng`], [`trace`]: time, randomness and the trace log.
 
 mod agenda;
 mod beginner;

@@ -1,4 +1,4 @@
-//! Something goes wrong in the midst of an administrator's work: a pause, a switchover, a change of the nodes or of the script.
+//! Tests of faults during maintenance: a pause, a switchover, a membership change or a script change.
 
 use std::time::Duration;
 
@@ -19,13 +19,13 @@ const D: HostId = HostId(3);
 const BEAT: Duration = Duration::from_secs(1);
 const SEEDS: u64 = 4;
 
-/// So many hosts that can run it, in a file of `node` lines.
+/// A cluster of `count` hosts that can run the resource, configured with `node` lines.
 fn hosts(count: usize) -> Cluster {
     let nodes = ["a", "b", "c", "d"].map(|name| Node::new(name, Role::Secondary));
     Cluster { lines: true, ..Cluster::new(&nodes[..count]).with_lease() }
 }
 
-/// It has run on `a` for some time.
+/// Builds the cluster and lets the resource run on `a` for some time.
 fn running(cluster: &Cluster, seed: u64) -> World {
     let mut world = cluster.build(seed, Detail::Story);
     world.until(BEAT * 80, "it runs on a", |world| world.runs_on(A));
@@ -34,7 +34,7 @@ fn running(cluster: &Cluster, seed: u64) -> World {
     world
 }
 
-/// One after the other, with time to sink in.
+/// Applies the faults one by one, with five heartbeats for each to take effect.
 fn in_turn(world: &mut World, faults: impl IntoIterator<Item = Fault>) {
     for fault in faults {
         world.apply(fault);
@@ -46,12 +46,12 @@ fn file(cluster: &Cluster, host: HostId, nodes: &[HostId]) -> Fault {
     Fault::Voters(host, 1, Box::new(cluster.config_with(host.0, |node| nodes.contains(&HostId(node)))))
 }
 
-/// Where it was started, in this order.
+/// The hosts on which the resource was started, in order.
 fn starts(world: &World) -> Vec<HostId> {
     world.kernel.exclusion.changes.iter().filter(|(.., runs)| *runs).map(|(_, host, _)| *host).collect()
 }
 
-/// It runs on `a` without a daemon, by the kept votes of `a` and `b`, and `b` is replaced by a new host.
+/// The resource runs on `a` without a daemon, protected by the pinned votes of `a` and `b`. Then `b` loses its records.
 fn kept_by_a_lost_vote(seed: u64) -> World {
     let mut world = running(&hosts(3), seed);
     let pause = [Fault::PowerLoss(C), Fault::PauseResource(A, None), Fault::StopDaemon(A), Fault::Boot(C)];
@@ -73,7 +73,7 @@ fn a_host_that_is_new_in_a_pause_gives_no_vote_until_all_know_of_its_end() {
     }
 }
 
-/// The new host has never heard of a pause, and nothing can tell it.
+/// The replaced host has never learned of the pause, and no node can inform it.
 #[test]
 fn what_has_run_on_without_a_daemon_is_stopped_when_another_node_holds_the_lease() {
     for seed in 0..SEEDS {
@@ -94,7 +94,7 @@ fn a_paused_primary_that_boots_starts_nothing_beside_one_that_was_forced() {
         let mut world = running(&hosts(3), seed);
         let faults = [Fault::PauseResource(A, None), Fault::PowerLoss(A), Fault::ResumeResource(B), Fault::Force(B)];
         in_turn(&mut world, faults);
-        // It hears the other standby first.
+        // The rebooted host receives from the other standby first.
         world.apply(Fault::Slow(B, A, BEAT / 50));
         world.apply(Fault::Boot(A));
         world.run_for(BEAT * 20);
@@ -179,7 +179,7 @@ fn a_new_one_of_two_hosts_takes_over_as_soon_as_it_has_heard_the_primary() {
     }
 }
 
-/// Two hosts with a fence script have bound their votes for a minute.
+/// Two hosts with a fence script bind their votes for a minute.
 #[test]
 fn a_node_that_is_restarted_with_the_nodes_of_the_others_votes_at_once() {
     let (cluster, all) = (Cluster { fence: Some(" fence /bin/fence\n"), spare: vec![2, 3], ..hosts(4) }, [A, B, C, D]);
@@ -229,7 +229,7 @@ fn a_primary_says_who_refuses_its_vote_for_other_nodes() {
     assert_eq!(status.may_fail, Some(0));
 }
 
-/// The primary of two hosts is never calm, and calls it itself.
+/// With two hosts the primary is never steady, so its worker runs `status`.
 #[test]
 fn a_status_that_has_become_slower_is_still_called_at_each_heartbeat() {
     let mut world = running(&Cluster { fence: Some(" fence /bin/fence\n"), ..hosts(2) }, 0);
@@ -269,7 +269,7 @@ fn set_stop(world: &mut World, host: HostId, stop: Behaviour) {
     world.apply(Fault::SetMood(host, Box::new(Mood { stop, ..Mood::good() })));
 }
 
-/// The script that the worker of a host has been given.
+/// The script that the worker on a host is configured with.
 fn script(world: &World, host: HostId) -> String {
     world.workers(host).last().unwrap().core.resource().exec.to_string()
 }

@@ -1,4 +1,5 @@
-//! A second thing that goes wrong in the midst of a chore. Decides what and when, and by how much that raises the price.
+//! A second fault during a maintenance operation. This module chooses the fault and its time, and computes how much
+//! more disruption is allowed.
 
 use std::time::Duration;
 
@@ -9,21 +10,21 @@ use crate::kernel::faults::Fault;
 use crate::kernel::ids::HostId;
 use crate::world::World;
 
-/// It comes within so many heartbeats after the chore has begun,
+/// The second fault occurs within this many heartbeats after the operation begins.
 const WITHIN_BEATS: u32 = 8;
-/// and a host that loses its power is off for up to so many.
+/// A host that loses power stays off for up to this many heartbeats.
 const OFF_BEATS: u32 = 20;
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Mishap {
-    /// A worker or a daemon is killed, and replaced.
+    /// A worker or a daemon is killed and replaced.
     Process,
-    /// A host loses its power, and comes back.
+    /// A host loses power and boots again.
     Host(HostId),
 }
 
 impl Mishap {
-    /// One that is about to happen, and when it is over.
+    /// Schedules a random second fault. Returns it and the time at which it ends.
     pub(crate) fn plan(world: &mut World, admin: &mut Admin, runner: HostId) -> (Self, Duration) {
         let host = if admin.rng.percent(50) { runner } else { admin.rng.pick(&admin.voters) };
         let (at, off) = (world.now() + admin.beats(WITHIN_BEATS), admin.beats(OFF_BEATS));
@@ -37,7 +38,8 @@ impl Mishap {
         (mishap, at + lasts)
     }
 
-    /// What a chore may cost with it. When that began it ran on `runner`; `was_pair`: there have been two hosts alone.
+    /// The disruption allowed for an operation combined with this fault. `runner` ran the resource when the operation
+    /// began. `was_pair` is set if the cluster has ever had only two voters.
     pub(crate) fn raise(
         self,
         world: &World,
@@ -52,11 +54,12 @@ impl Mishap {
         if matches!(self, Self::Process) && !is_pair && price.interruptions == 0 {
             return price;
         }
-        // It may not get to give its lease back.
+        // The holder may be unable to release its lease.
         price.fenced.push(runner);
         match self {
             Self::Process if !is_pair => Price { interruptions: 2, lasting: price.lasting + takeover, ..price },
-            // With the host of the chore it may be most of them, for as long as both are away. All is well again after that.
+            // Together with the operation's host, a majority may be down for as long as both are away. The cluster must
+            // recover afterwards.
             Self::Process => Price { interruptions: 3, lasting: Duration::MAX, fenced: admin.voters.clone() },
             Self::Host(host) => {
                 price.fenced.extend(if is_pair { admin.voters.clone() } else { vec![host] });

@@ -1,4 +1,5 @@
-//! Who takes over from a primary that fails, when no single node is needed for that; and that a holder gives its lease to nobody who cannot have it.
+//! Tests of failover that depends on no single node. They also check that a holder never yields its lease to a node
+//! that cannot win it.
 
 use std::time::Duration;
 
@@ -15,7 +16,7 @@ const BEAT: Duration = Duration::from_secs(1);
 const A: HostId = HostId(0);
 const B: HostId = HostId(1);
 const C: HostId = HostId(2);
-/// The lease, `stop` and 1 % for the clocks, and the scripts.
+/// The lease plus the stop budget, 1 % for clock drift, and the time for the scripts.
 const TAKEOVER: Duration = Duration::from_millis(4_300);
 
 fn node(name: &'static str, role: Role, priority: i32) -> Node {
@@ -37,7 +38,7 @@ fn never_twice(world: &World) {
     assert_eq!(world.kernel.exclusion.violations, []);
 }
 
-/// Which part of the time it ran.
+/// Runs for `span` and returns the fraction of that time in which the resource ran.
 fn uptime(world: &mut World, span: Duration) -> f64 {
     let (mut up, mut total) = (0_u32, 0_u32);
     let end = world.now() + span;
@@ -49,7 +50,7 @@ fn uptime(world: &mut World, span: Duration) -> f64 {
     f64::from(up) / f64::from(total)
 }
 
-/// The standby could not take over from a primary that is lost, but this one votes.
+/// The standby could not take over from a lost primary, but this primary is alive and votes.
 #[test]
 fn what_does_not_start_is_left_to_a_standby_that_needs_the_vote_of_the_primary() {
     let roles = [Role::Primary, Role::Secondary, Role::Watchdog];
@@ -76,7 +77,7 @@ fn without_a_watchdog_any_node_may_fail() {
         let anywhere = world.kernel.rng.between((BEAT * 5, BEAT * 20));
         world.run_for(anywhere);
         if seed % 3 > 0 {
-            // The loss of another node changes nothing for who runs it.
+            // Losing another node does not affect the primary.
             world.apply(Fault::PowerLoss(HostId(seed as usize % 3)));
             assert!(uptime(&mut world, BEAT * 20) > 0.999, "seed {seed}");
             continue;
@@ -122,7 +123,7 @@ fn after_a_power_cut_of_all_any_majority_starts_it() {
     }
 }
 
-/// As administrators start them, by hand or by power.
+/// This models an administrator who starts or powers on the nodes one by one.
 #[test]
 fn of_nodes_that_are_started_within_some_seconds_the_best_one_runs_it() {
     for (seed, first) in (0..12).map(|seed| (seed, HostId(seed as usize % 3))) {
@@ -140,7 +141,8 @@ fn of_nodes_that_are_started_within_some_seconds_the_best_one_runs_it() {
     }
 }
 
-/// It comes back, and what it can reach has changed meanwhile, or its file.
+/// Boots `b` again after `changed` has altered its network or configuration. Returns the resource's uptime fraction
+/// afterwards.
 fn b_comes_back(nodes: &[Node], seed: u64, changed: impl FnOnce(&mut World, &Cluster)) -> f64 {
     let mut cluster = Cluster::new(nodes).with_lease();
     cluster.spare = nodes.iter().position(|node| node.name == "s").into_iter().collect();
@@ -151,7 +153,7 @@ fn b_comes_back(nodes: &[Node], seed: u64, changed: impl FnOnce(&mut World, &Clu
     world.until(BEAT * 20, "it runs on a", |world| world.runs_on(A));
     world.run_for(BEAT * 20);
     changed(&mut world, &cluster);
-    // It starts slowly: each interruption counts.
+    // A slow start makes each interruption visible in the uptime.
     world.kernel.host_mut(A).mood.start_takes = (BEAT * 2, BEAT * 3);
     world.apply(Fault::Boot(B));
     let up = uptime(&mut world, BEAT * 600);
@@ -214,7 +216,8 @@ fn a_better_node_that_can_have_it_gets_it_back_at_once() {
     }
 }
 
-/// How long the resource is away when the daemon of its primary is stopped. `restarted`: some heartbeats after that of the witness was.
+/// The downtime when the primary's daemon is stopped. With `restarted`, the witness's daemon is restarted a few
+/// heartbeats earlier.
 fn handed_over(seed: u64, restarted: bool) -> Duration {
     let mut world = Cluster::three().with_lease().build(seed, Detail::Off);
     world.until(BEAT * 15, "it runs on a", |world| world.runs_on(A));
@@ -235,13 +238,14 @@ fn handed_over(seed: u64, restarted: bool) -> Duration {
 fn who_stops_hands_over_at_once_also_when_the_witness_was_just_started_again() {
     for restarted in [false, true] {
         let took: Vec<Duration> = (0..150).map(|seed| handed_over(seed, restarted)).collect();
-        // One that the successor has not reached yet may know too little.
+        // A restarted witness that the successor has not reached yet may lack information, so a few handovers may be
+        // slow.
         let late = took.iter().filter(|took| **took > BEAT / 4).count();
         assert!(late <= if restarted { 3 } else { 0 }, "{late} of {}, restarted: {restarted}", took.len());
     }
 }
 
-/// Whether the resource runs on while all daemons are started again, one straight after the other.
+/// Whether the resource keeps running while all daemons are restarted in quick succession.
 fn runs_on_through_restarts(seed: u64) -> bool {
     let mut world = Cluster::three().with_lease().build(seed, Detail::Off);
     world.until(BEAT * 15, "it runs on a", |world| world.runs_on(A));

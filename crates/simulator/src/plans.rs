@@ -1,4 +1,4 @@
-//! Random plans of faults for clusters that speak protocol 0.
+//! Random fault plans for clusters that use protocol 0.
 
 use std::time::Duration;
 
@@ -10,18 +10,18 @@ use crate::kernel::ids::HostId;
 use crate::kernel::scripts::{Behaviour, Mood};
 use crate::rng::Rng;
 
-/// What a random plan may contain.
+/// Selects which faults a random plan may contain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Kind {
-    /// Slow hooks, a resource that dies, an operator at work.
+    /// Slow hooks, a resource that dies, and operator commands.
     Calm,
-    /// And crashes, of processes and hosts; the network is whole, nothing stands still, and what must stop does.
+    /// Also crashes of processes and hosts. The network works, nothing freezes, and `stop` succeeds.
     Crashes,
-    /// Everything.
+    /// All faults.
     All,
 }
 
-/// The nodes that may run the resource, and those that watch.
+/// The nodes that may run the resource, and the witnesses.
 #[derive(Clone, Debug)]
 pub(crate) struct Places {
     pub(crate) runners: Vec<HostId>,
@@ -34,10 +34,11 @@ impl Places {
     }
 }
 
-/// How slow a way is, and how late a timer: up to more than all limits of a heartbeat.
+/// The range of extra network delays and timer lateness. The maximum exceeds all heartbeat-related limits.
 const DELAYS: (Duration, Duration) = ms(10, 3_000);
 
-/// A plan: faults with their times, all of them over at `until` but for what [`World::recover`](crate::world::World::recover) mends.
+/// Returns random faults with their times. They are over at `until`, except for those that
+/// [`World::recover`](crate::world::World::recover) repairs.
 pub(crate) fn plan(rng: &mut Rng, kind: Kind, places: &Places, until: Time) -> Vec<(Time, Fault)> {
     let mut plan = Vec::new();
     let mut now = Duration::from_secs(10);
@@ -78,7 +79,7 @@ pub(crate) fn plan(rng: &mut Rng, kind: Kind, places: &Places, until: Time) -> V
     plan
 }
 
-/// One host is cut off from another one or from all, in one direction or both.
+/// Cuts one host off from one other host or from all, in one direction or both.
 fn cuts(rng: &mut Rng, places: &Places, host: HostId, now: Time, lasts: Duration) -> Vec<(Time, Fault)> {
     let all = places.others(host);
     let others = if rng.percent(50) { vec![rng.pick(&all)] } else { all };
@@ -94,7 +95,7 @@ fn cuts(rng: &mut Rng, places: &Places, host: HostId, now: Time, lasts: Duration
     plan
 }
 
-/// What one host says to another one, or to all, arrives late.
+/// Delays the messages from one host to one other host or to all.
 fn slow(rng: &mut Rng, places: &Places, host: HostId, now: Time, lasts: Duration) -> Vec<(Time, Fault)> {
     let all = places.others(host);
     let others = if rng.percent(50) { vec![rng.pick(&all)] } else { all };
@@ -108,8 +109,9 @@ const fn ms(least: u64, most: u64) -> (Duration, Duration) {
     (Duration::from_millis(least), Duration::from_millis(most))
 }
 
-/// Not longer than protocol 0 bears: a secondary takes over more than three heartbeats after the primary fell silent, and the place of a worker
-/// that was killed is empty for one. It waits longer for a primary that can say that it is stopping.
+/// The range of durations for a slow `stop`. Except with all faults enabled, it stays within what protocol 0 tolerates:
+/// a secondary takes over more than three heartbeats after the primary fell silent, and replacing a killed worker takes
+/// one. A secondary waits longer for a primary that reports that it is stopping.
 const fn stop_takes(kind: Kind) -> (Duration, Duration) {
     match kind {
         Kind::Calm => ms(100, 4_800),

@@ -1,11 +1,11 @@
-//! What processes of daemons and workers share.
+//! Types shared by the simulated daemon and worker processes.
 
 use hastmon_core::time::Instant;
 
 use crate::kernel::Kernel;
 use crate::kernel::ids::{HostId, Pid};
 
-/// Whether a process goes on after something has happened to it.
+/// Whether a process keeps running after it has handled an event.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Life {
     GoesOn,
@@ -34,7 +34,7 @@ impl Waker {
     pub(crate) fn is_current(&mut self, generation: u64) -> bool {
         let current = self.generation == generation;
         if current {
-            // It has fired: the same deadline would have to be set anew.
+            // The timer has fired, so even the same deadline must be scheduled again.
             self.deadline = None;
         }
         current

@@ -1,4 +1,5 @@
-//! Many runs of random clusters with the lease: first the faults (safety), then their end (liveness). A run that breaks a promise is shown.
+//! Random runs of clusters that use the lease. Each run injects faults (to check safety), then ends them (to check
+//! liveness). The trace of a run that violates a guarantee is printed.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -19,75 +20,77 @@ use crate::storm::{Slack, Storm};
 use crate::trace::Detail;
 use crate::world::World;
 
-/// How long there are faults in one run, in heartbeats ...
+/// How long faults are injected in one run, in heartbeats.
 const FAULTY: u32 = 120;
-/// ... how long their last consequences may show after that ...
+/// Heartbeats for the last effects of the faults to show.
 const SETTLES: u32 = 20;
-/// ... within how many heartbeats the resource must run when all are over (and this much more for scripts that have constant limits) ...
+/// The resource must run within this many heartbeats after all faults have ended, plus `LIVE_MORE` for scripts with
+/// fixed timeouts.
 const LIVE_WITHIN: u32 = 60;
 const LIVE_MORE: Duration = Duration::from_secs(20);
-/// ... and for how long, on one node without a break.
+/// The resource counts as recovered once it has run on one node for this many heartbeats without interruption.
 const STEADY: u32 = 8;
 
-/// How often a long run says how far it has come, in cluster hours: every few minutes on one processor.
+/// Interval of progress messages, in cluster hours. This is every few minutes on one processor.
 const TOLD_EVERY_HOURS: f64 = 1000.0;
-/// Storms in a hundred in which operators pause the resource.
+/// Percentage of runs in which operators pause the resource.
 const PAUSED_STORMS: u64 = 30;
-/// And in so many others are started on the same hosts.
+/// Percentage of runs in which other resources occupy the start slots.
 const CROWDED_STORMS: u64 = 30;
-/// And in so many hosts forget.
+/// Percentage of runs with stopped or slewed clocks and lost records.
 const FORGETFUL_STORMS: u64 = 40;
-/// In so many no node only watches.
+/// Percentage of runs without witnesses.
 const UNWATCHED_STORMS: u64 = 30;
-/// And in so many a node starts with another file than the others.
+/// Percentage of runs in which a node starts with a different configuration than the others.
 const STORMS_OF_FILES: u64 = 30;
-/// In so many daemons are replaced all the time.
+/// Percentage of runs in which daemons are restarted frequently.
 const STORMS_OF_RESTARTS: u64 = 20;
-/// In so many two or three resources share daemons and links.
+/// Percentage of runs in which two or three resources share daemons and links.
 const SHARED_STORMS: u64 = 10;
-/// In so many there is a fence script, ...
+/// Percentage of runs with a fence script.
 const FENCED_STORMS: u64 = 30;
-/// ... in so many of these nothing starts before it has done its work, ...
+/// Percentage of the runs with fencing that set `fence_required`.
 const REQUIRED_FENCES: u64 = 30;
-/// ... in so many one call counts for all resources, ...
+/// Percentage of the runs with fencing that set `fence_shared`.
 const SHARED_FENCES: u64 = 70;
-/// ... and in so many there are two hosts alone.
+/// Percentage of the runs with fencing that have only two hosts.
 const PAIRS: u64 = 30;
-/// In so many nodes come and go also where votes are kept, ...
+/// Percentage of runs in which the membership changes even though votes may be pinned.
 const MIXED_STORMS: u64 = 40;
-/// ... and so many more of these begin with two hosts, which may get a third.
+/// Percentage of the mixed runs that also begin with two hosts and may add a third.
 const GROWING_PAIRS: u64 = 30;
-/// What the file says of it.
+/// The configuration lines for the fence script.
 const FENCE: &str = " fence /bin/fence\n fence_timeout 10\n";
 const REQUIRED: &str = " fence /bin/fence\n fence_timeout 10\n fence_required on\n";
-/// How many heartbeats [`World::recover`] takes until the daemons are there that it starts anew: before that they cannot hear that a pause is over.
+/// Heartbeats until the daemons restarted by [`World::recover`] are running. Before that they cannot learn that a pause
+/// has ended.
 const STARTED_WITHIN: u32 = 12;
-/// How long it takes until all know of the end of a pause.
+/// Heartbeats until all nodes know that a pause has ended.
 const RESUMED_WITHIN: u32 = 6;
 
-/// What one run came to.
+/// The result of one run.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Outcome {
-    /// What was promised and not kept.
+    /// The violated guarantees.
     pub(crate) broken: Vec<String>,
-    /// No node ran the resource for good when all was over.
+    /// No node ran the resource without interruption after the faults had ended.
     pub(crate) is_stuck: bool,
-    /// Only after an administrator had removed the records of votes.
+    /// An administrator had to remove the vote records for the cluster to recover.
     pub(crate) starts_over: bool,
-    /// How often the resource ran on two hosts at once, and for how long at the longest.
+    /// How often the resource ran on two hosts at once.
     pub(crate) overlaps: usize,
     pub(crate) longest_overlap: Duration,
-    /// From the end of all faults until it began to run steadily, in heartbeats.
+    /// Heartbeats from the end of all faults until the resource began to run without interruption.
     pub(crate) recovered_in: Option<f64>,
     pub(crate) simulated: Duration,
     pub(crate) faults: BTreeMap<&'static str, usize>,
-    /// How often a daemon has called `status` for a calm resource, and adopted a worker.
+    /// How often a daemon ran `status` for a steady resource.
     checks: usize,
     adoptions: usize,
 }
 
 impl Outcome {
-    /// What has happened, without a judgement.
+    /// Collects the statistics of a run, without checking them.
     fn of(world: &World) -> Self {
         Self {
             overlaps: world.kernel.exclusions().map(|of| of.overlaps.len()).sum(),
@@ -106,12 +109,12 @@ impl Outcome {
     }
 }
 
-/// In so many storms of a hundred the script knows `kill`,
+/// Percentage of runs in which the script supports `kill`.
 const STORMS_WITH_KILL: u64 = 25;
-/// and `stop` takes up to so many heartbeats.
+/// With `kill`, `stop` may take up to this many heartbeats.
 const SLOW_STOP: u32 = 6;
 
-/// The nodes of a random cluster, and which of them join later.
+/// The nodes of a random cluster, and the indexes of those that join later.
 fn random_nodes(seed: u64, rng: &mut Rng) -> (Vec<Node>, Vec<usize>) {
     let mut nodes =
         vec![Node::new("a", Role::Primary), Node::new("b", Role::Secondary), Node::new("w", Role::Watchdog)];
@@ -140,13 +143,15 @@ fn random_nodes(seed: u64, rng: &mut Rng) -> (Vec<Node>, Vec<usize>) {
     (nodes, spare)
 }
 
-/// Chance of its own for a kind of faults that so many of a hundred storms have: the others stay as they are.
+/// Returns a separate generator for one kind of fault, in `percent` of all runs. Using a separate generator leaves the
+/// other faults of a seed unchanged.
 fn apart(seed: u64, percent: u64) -> Option<Rng> {
     let mut rng = Rng::new(seed);
     rng.percent(percent).then_some(rng)
 }
 
-/// A random cluster: two or three nodes that can run the resource, one or two watchdogs, perhaps one that joins later.
+/// Builds a random cluster and its fault generator: typically two or three nodes that can run the resource, one or two
+/// witnesses, and possibly nodes that join later.
 fn random_storm(seed: u64, weather: Weather) -> Storm {
     let mut rng = Rng::new(seed ^ 0x5eed_1ea5e);
     let (mut nodes, mut spare) = random_nodes(seed, &mut rng);
@@ -163,7 +168,7 @@ fn random_storm(seed: u64, weather: Weather) -> Storm {
     let runs = |at: &usize| !spare.contains(at) && nodes.get(*at).is_some_and(|node| node.role != Role::Watchdog);
     let runners = (0..nodes.len()).filter(runs).map(HostId).collect();
     let mut cluster = Cluster::new(&nodes);
-    // Most runs have long heartbeats: they simulate more time for the same work.
+    // Most runs have long heartbeats, which simulate more time for the same work.
     cluster.heartbeat = match rng.below(20) {
         0 => Duration::from_millis(100),
         1..=4 => Duration::from_secs(1),
@@ -190,7 +195,7 @@ fn random_storm(seed: u64, weather: Weather) -> Storm {
     cluster.fence_shared = apart(seed ^ 0x05a2_ef00, SHARED_FENCES).is_some();
     let shared = apart(seed ^ 0x5aa2_ed00, SHARED_STORMS);
     cluster.resources = shared.map_or(1, |mut rng| rng.pick(&[2, 2, 3]));
-    // Where times are changed, `stop` must fit into the shorter ones as well.
+    // If the times are changed during the run, `stop` must also fit into the shorter ones.
     let retimes = rng.percent(50);
     let slack = Slack::new(&mut rng, if retimes { last_budget * 3 / 4 } else { last_budget });
     let voters = (0..cluster.nodes.len()).filter(|at| !spare.contains(at)).map(HostId).collect();
@@ -215,7 +220,7 @@ fn random_storm(seed: u64, weather: Weather) -> Storm {
     storm
 }
 
-/// One run.
+/// Executes one run.
 pub(crate) fn one(seed: u64, weather: Weather, resources: Option<NonZero<usize>>, detail: Detail) -> (World, Outcome) {
     if weather == Weather::Fair {
         let (world, broken) = routine::one(seed, detail);
@@ -226,7 +231,7 @@ pub(crate) fn one(seed: u64, weather: Weather, resources: Option<NonZero<usize>>
     storm.cluster.resources = resources.map_or(storm.cluster.resources, NonZero::get);
     let mut world = storm.cluster.build(seed, detail);
     let beat = storm.cluster.heartbeat;
-    // Who is fenced is switched on again, or an administrator comes.
+    // A fenced host is powered on again, automatically or by an administrator.
     world.kernel.fences.on_again = storm.fences.as_mut().map(|rng| rng.between((beat, beat * 40)));
     world.strict = weather == Weather::Rule;
     world.run_for(beat * 8);
@@ -242,7 +247,7 @@ pub(crate) fn one(seed: u64, weather: Weather, resources: Option<NonZero<usize>>
         world.run_for(beat * STARTED_WITHIN);
         storm.voters.iter().for_each(|host| world.apply(Fault::ResumeResource(*host)));
         world.run_for(beat * RESUMED_WITHIN);
-        // Roles are refused while it is paused.
+        // Role changes are refused during a pause, so set the roles again.
         world.recover(&roles, &off, beat);
     }
     let since = world.now();
@@ -267,7 +272,7 @@ pub(crate) fn one(seed: u64, weather: Weather, resources: Option<NonZero<usize>>
     (world, outcome)
 }
 
-/// What the command line asks for.
+/// The command-line options.
 #[derive(Clone, Debug)]
 pub(crate) struct Plan {
     pub(crate) hours: f64,
@@ -275,13 +280,13 @@ pub(crate) struct Plan {
     pub(crate) threads: usize,
     pub(crate) weather: Weather,
     pub(crate) resources: Option<NonZero<usize>>,
-    /// Only those seeds whose storms have a fence script and changing nodes at once: few, and the hardest.
+    /// Run only the seeds that combine a fence script with membership changes. These are rare and the hardest.
     pub(crate) only_mixed: bool,
     pub(crate) trace: bool,
     pub(crate) mutation: Option<String>,
 }
 
-/// What many runs came to.
+/// The combined results of many runs.
 #[derive(Debug, Default)]
 pub(crate) struct Summary {
     runs: usize,
@@ -291,11 +296,11 @@ pub(crate) struct Summary {
     adoptions: usize,
     overlaps: usize,
     longest_overlap: (Duration, u64),
-    /// In heartbeats, each with its seed.
+    /// The recovery time in heartbeats and the seed of each run.
     recoveries: Vec<(f64, u64)>,
-    /// Runs in which an administrator had to remove the records of votes.
+    /// Runs in which an administrator had to remove the vote records.
     started_over: usize,
-    /// The seed of a run that broke a promise, what it broke, and after how many simulated hours that was.
+    /// The first run that violated a guarantee: its seed, the violations, and the hours simulated until then.
     pub(crate) broken: Option<(u64, Vec<String>, f64)>,
 }
 
@@ -319,9 +324,9 @@ impl Summary {
         for (name, count) in outcome.faults {
             *self.faults.entry(name).or_default() += count;
         }
-        // Of faults that it cannot help, the lease does not promise that nobody notices them.
+        // Under faults outside the lease's guarantee, only a failure to recover counts as a violation.
         let is_broken = match plan.weather {
-            // Epochs alone do not keep two primaries apart; they must not go back.
+            // Epochs alone do not prevent two primaries. Their guarantee is that they never decrease.
             _ if plan.mutation.as_deref() == Some("[Epochs]") => !outcome.broken.is_empty(),
             _ if plan.mutation.is_some() => outcome.overlaps > 0,
             Weather::Fair | Weather::Rule => !outcome.broken.is_empty(),
@@ -364,7 +369,7 @@ impl Summary {
     }
 }
 
-/// Carries out what the command line asks for.
+/// Runs the simulation that the options select.
 pub(crate) fn run(plan: &Plan) -> ExitCode {
     let told = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |info| {
@@ -413,7 +418,7 @@ fn tell_broken(seed: u64, plan: &Plan, broken: &[String]) -> ExitCode {
     ExitCode::FAILURE
 }
 
-/// Runs until there are enough, or one breaks a promise.
+/// Executes runs until enough time has been simulated or one violates a guarantee.
 pub(crate) fn many(plan: &Plan) -> Summary {
     let next = AtomicU64::new(plan.seed);
     let summary = Mutex::new(Summary::default());
@@ -442,7 +447,7 @@ thread_local! {
     static SEED: Cell<u64> = const { Cell::new(0) };
 }
 
-/// How long the resource is away when the host of its primary loses power, in clusters that have no other trouble.
+/// Prints the downtime after the primary's host loses power, in otherwise healthy clusters.
 fn takeovers() {
     for (beat, seeds) in [(1000, 200), (100, 200), (25, 200)] {
         let mut took: Vec<Duration> = (0..seeds).map(|seed| takeover(seed, Duration::from_millis(beat))).collect();
@@ -454,7 +459,7 @@ fn takeovers() {
     }
 }
 
-/// One of them.
+/// Measures the downtime of one such failover.
 pub(crate) fn takeover(seed: u64, beat: Duration) -> Duration {
     let mut cluster = Cluster::three();
     cluster.heartbeat = beat;
@@ -462,24 +467,24 @@ pub(crate) fn takeover(seed: u64, beat: Duration) -> Duration {
     cluster = cluster.with_lease();
     let mut world = cluster.build(seed, Detail::Off);
     world.until(Duration::from_secs(5) + beat * 10, "it runs on a", |world| world.runs_on(HostId(0)));
-    // By then the resource is calm.
+    // The resource is steady by then.
     let anywhere = world.kernel.rng.between((beat * 12, beat * 13));
     world.run_for(anywhere);
     world.apply(Fault::PowerLoss(HostId(0)));
     world.until(Duration::from_secs(5) + beat * 20, "it runs on b", |world| world.runs_on(HostId(1)))
 }
 
-/// Switches rules off, one after the other: each time two primaries must be found.
+/// Disables rules one after the other. Each time, the simulator must find a violation.
 #[cfg(feature = "mutations")]
 fn mutate(plan: &Plan, name: &str) -> ExitCode {
     use hastmon_core::lease::rules::{Rule, switch_off};
     let mut missed = 0;
-    // Each in turn: those between commas; together: those between plus signs.
+    // Rules separated by commas are disabled one after the other; rules joined by plus signs are disabled together.
     let of_name = |name: &str| Rule::ALL.iter().copied().find(|rule| format!("{rule:?}") == name);
     let named = |names: &str| names.split('+').map(of_name).collect::<Option<Vec<Rule>>>();
     let chosen = match name {
         "all" => {
-            // Either of these two keeps a release that comes late from doing harm.
+            // Either of these two rules alone makes a delayed release harmless.
             let twins = [Rule::OldRelease, Rule::CloseOlder];
             let others = Rule::ALL.iter().copied().filter(|rule| !twins.contains(rule));
             Some(others.map(|rule| vec![rule]).chain([twins.to_vec()]).collect::<Vec<_>>())

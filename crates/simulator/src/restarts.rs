@@ -1,5 +1,6 @@
-//! Daemons that are replaced, as by an upgrade or a crash loop: several at once, again and again, some with full disks. Chosen apart from the other
-//! faults of a storm, and in the midst of them. Decides what goes wrong and when; never whether that was borne well.
+//! Daemon restarts, as in an upgrade or a crash loop: several at once, repeatedly, and some with full disks. They are
+//! chosen independently of the other faults of a random run and overlap with them. This module only chooses faults; it
+//! does not check the result.
 
 use std::time::Duration;
 
@@ -8,12 +9,12 @@ use crate::kernel::faults::{Fault, Whom};
 use crate::kernel::ids::HostId;
 use crate::rng::Rng;
 
-/// So many of a hundred steps of a storm bring one of these.
+/// The percentage of steps of a random run that add these restarts.
 const PERCENT: u64 = 30;
-/// A daemon crashes within so many actions: those of its start, or of a few turns.
+/// A daemon crashes within one of these numbers of actions: during its startup, or within a few steps.
 const ACTIONS: [usize; 2] = [8, 60];
 
-/// What goes wrong next, if anything.
+/// The next faults to inject, if any.
 pub(crate) fn next(rng: &mut Rng, beat: Duration, voters: &[HostId]) -> Vec<(Time, Fault)> {
     let mut plan = Vec::new();
     if !rng.percent(PERCENT) {
@@ -24,7 +25,7 @@ pub(crate) fn next(rng: &mut Rng, beat: Duration, voters: &[HostId]) -> Vec<(Tim
         let mut at = begins;
         for _ in 0..rng.below(3) {
             at += rng.between((Duration::ZERO, beat / 2));
-            // Back at once, or at about the time when the permit of its worker ends.
+            // The daemon returns at once, or at about the time when its worker's permit expires.
             let longest = rng.pick(&[beat / 10, beat, beat * 4]);
             let away = rng.between((beat / 100, longest));
             plan.extend(restart(rng, *host, away).into_iter().map(|(after, fault)| (at + after, fault)));
@@ -37,7 +38,7 @@ pub(crate) fn next(rng: &mut Rng, beat: Duration, voters: &[HostId]) -> Vec<(Tim
     plan
 }
 
-/// One daemon ends in some way, and the next one is at work after this time, unless it crashes.
+/// Terminates a daemon in a random way. The next daemon runs after `away`, unless it crashes.
 fn restart(rng: &mut Rng, host: HostId, away: Duration) -> Vec<(Time, Fault)> {
     let actions = rng.pick(&ACTIONS);
     let crash = (Time::ZERO, Fault::CrashDaemon(host, rng.index(actions), away));

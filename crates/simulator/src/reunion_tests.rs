@@ -1,4 +1,5 @@
-//! Nodes that did not hear each other for a while find each other again, all of them, and soon: until then one failure more is one too many.
+//! Tests that all nodes reconnect soon after a network outage. Until they do, the cluster cannot tolerate another
+//! failure.
 
 use std::time::Duration;
 
@@ -13,7 +14,7 @@ use crate::world::World;
 const BEAT: Duration = Duration::from_secs(1);
 const HOSTS: [HostId; 3] = [HostId(0), HostId(1), HostId(2)];
 
-/// Whom each node reaches, this one included.
+/// The number of nodes that each node reaches, including itself.
 fn reach(world: &World) -> Vec<u32> {
     let lease = |host: &HostId| world.daemon(*host)?.core.resources().first()?.members();
     HOSTS.iter().map(|host| lease(host).map_or(0, |lease| lease.in_reach())).collect()
@@ -70,7 +71,7 @@ fn what_was_held_by_a_cut_arrives_before_what_was_sent_later() {
         let mut world = Cluster::new(&nodes).with_lease().build(seed, Detail::Story);
         world.run_for(BEAT * 3);
         let kernel = &mut world.kernel;
-        // No process reads or answers.
+        // Deliver only packets, so that no process reads or replies.
         let carry = |kernel: &mut crate::kernel::Kernel, span: Duration| {
             let until = kernel.now + span;
             while let Some((at, what)) = kernel.agenda.next(until) {

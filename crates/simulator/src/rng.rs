@@ -1,4 +1,5 @@
-//! Random numbers from a seed: the only source of chance in a simulation. The same seed gives the same numbers on every machine.
+//! Seeded random numbers, the only source of randomness in a simulation. The same seed gives the same numbers on every
+//! machine.
 
 use std::time::Duration;
 
@@ -19,12 +20,12 @@ impl Rng {
         z ^ (z >> 31)
     }
 
-    /// A number below `limit`, which is not 0.
+    /// A number below `limit`, which must not be 0.
     pub(crate) const fn below(&mut self, limit: u64) -> u64 {
         self.next() % limit
     }
 
-    /// Both ends included.
+    /// A duration in the given range, including both ends.
     pub(crate) fn between(&mut self, (least, most): (Duration, Duration)) -> Duration {
         let span = u64::try_from(most.saturating_sub(least).as_nanos()).unwrap();
         least + Duration::from_nanos(self.below(span + 1))

@@ -1,5 +1,6 @@
-//! Ordinary days of a cluster with the defaults of a file of `node` lines: one chore after the other, each as soon as `status` has no trouble to tell
-//! on any node. Storms ask that nothing runs twice. Here it is asked, too, that nothing is interrupted and nobody turned off beyond what the manual says.
+//! Runs for `--fair`: everyday operations on a cluster with the defaults of `node` lines. Each operation starts once
+//! `status` reports no problem on any node. Random fault runs check that the resource never runs twice. These runs also
+//! check that there is no more downtime or fencing than the manual allows.
 
 use std::time::Duration;
 
@@ -15,18 +16,19 @@ use crate::rng::Rng;
 use crate::trace::Detail;
 use crate::world::World;
 
-/// In one run.
+/// The number of operations in one run.
 const CHORES: usize = 24;
-/// In so many of a hundred something else goes wrong.
+/// Percentage of operations during which a second fault occurs.
 const MISHAPS: u64 = 30;
-/// After a chore `status` has nothing to tell any more within so many heartbeats.
+/// After an operation, `status` must stop reporting problems within this many heartbeats.
 const WELL_WITHIN: u32 = 100;
-/// It tells of a chore within so many: a node that hears the primary speaks at every third.
+/// `status` shows the effect of an operation within this many heartbeats. A node that receives from the primary sends
+/// only every third heartbeat.
 const TOLD_WITHIN: u32 = 4;
-/// The next chore comes up to so many heartbeats after that.
+/// The maximum idle time before the next operation, in heartbeats.
 const IDLE_BEATS: u32 = 16;
 
-/// Two to five hosts, of which up to two come and go.
+/// A cluster of two to five hosts, some of which may join and leave.
 fn random_cluster(rng: &mut Rng) -> Cluster {
     let more = ["c", "d", "e"].map(|name| Node::new(name, rng.pick(&[Role::Secondary, Role::Watchdog])));
     let mut nodes = vec![Node::new("a", Role::Secondary), Node::new("b", Role::Secondary)];
@@ -46,7 +48,7 @@ fn random_cluster(rng: &mut Rng) -> Cluster {
     Cluster { lines: true, mood, fence, spare, drift_ppm: 200, ..Cluster::new(&nodes).with_lease() }
 }
 
-/// One run, and what was promised and not kept in it. It ends with the first chore of which that is so.
+/// Executes one run and returns the violated guarantees. The run ends at the first operation that violates one.
 pub(crate) fn one(seed: u64, detail: Detail) -> (World, Vec<String>) {
     let mut rng = Rng::new(seed ^ 0xda11_da11);
     let cluster = random_cluster(&mut rng);
@@ -61,7 +63,7 @@ pub(crate) fn one(seed: u64, detail: Detail) -> (World, Vec<String>) {
         let (true, &[runner]) = (broken.is_empty(), world.kernel.exclusion.running()) else { break };
         let (since, chore) = (world.now(), admin.rng.pick(&Chore::ALL));
         world.kernel.trace.tell(since, "####", || format!("==== {chore:?}"));
-        // Records of that time bind for as long as they did then.
+        // Vote records written with two nodes keep the hold that applied then.
         was_pair |= admin.voters.len() == 2;
         let mishap = admin.rng.percent(MISHAPS).then(|| Mishap::plan(&mut world, &mut admin, runner));
         let mut price = admin.carry_out(&mut world, chore, runner);
@@ -80,7 +82,7 @@ pub(crate) fn one(seed: u64, detail: Detail) -> (World, Vec<String>) {
     (world, broken)
 }
 
-/// What it has cost since then beyond this price.
+/// Describes any disruption after `since` that exceeds the allowed one.
 fn too_dear(world: &World, since: Time, price: &Price) -> Option<String> {
     let mut fenced = world.kernel.fences.done.iter().filter(|(at, ..)| *at >= since);
     if let Some((_, by, whom)) = fenced.find(|(.., whom)| !price.fenced.contains(whom)) {
@@ -95,7 +97,7 @@ fn too_dear(world: &World, since: Time, price: &Price) -> Option<String> {
     (took > most).then(|| format!("it was interrupted for {took:.3?}, and {most:.3?} were promised"))
 }
 
-/// Waits as an administrator does; says what `status` tells for too long.
+/// Waits until `status` reports no problem, as an administrator would. Returns the problem if it lasts too long.
 fn wait_until_well(world: &mut World, admin: &Admin) -> Result<(), String> {
     let beat = admin.cluster.heartbeat;
     world.run_for(beat * TOLD_WITHIN);
@@ -110,13 +112,13 @@ fn wait_until_well(world: &mut World, admin: &Admin) -> Result<(), String> {
     told.map_or(Ok(()), Err)
 }
 
-/// What `status` tells first of what is not as it should be.
+/// The first unexpected problem that `status` reports on a host.
 fn trouble(world: &mut World, admin: &Admin, host: HostId) -> Option<String> {
     let Some(detail) = world.status(host) else { return Some("nothing".to_string()) };
-    // Without the other one of two nothing is taken over, and that is said for good.
+    // Two nodes without fencing cannot fail over, and `status` always reports that.
     let is_bare = admin.voters.len() == 2 && admin.cluster.fence.is_none();
     let mut troubles = detail.troubles.into_iter().map(|trouble| trouble.text);
-    // Nothing has to be done about a resource that has died often, and stays up by now.
+    // A resource that exited often but is running now needs no action.
     let is_expected = |text: &str| text.contains("does not stay up") || (is_bare && text.contains("take over"));
     let trouble = troubles.find(|text| !is_expected(text));
     trouble.or_else(|| (!is_bare && detail.may_fail.unwrap_or(0) == 0).then(|| "no node may fail".to_string()))

@@ -1,5 +1,6 @@
-//! Faults for clusters with the lease, chosen while they happen: they hit the node that runs the resource more often than chance would. All
-//! times are in heartbeats of the cluster. Decides what goes wrong and when; never whether that was borne well.
+//! Random faults for clusters that use the lease. Faults are chosen during the run, so that they can favour the node
+//! that runs the resource. All times scale with the cluster's heartbeat. This module only chooses faults; it does not
+//! check the result.
 
 use std::time::Duration;
 
@@ -15,8 +16,8 @@ use crate::restarts;
 use crate::rng::Rng;
 use crate::world::World;
 
-/// How late a node may act so that its `stop` still ends within the budget: what a late timer takes, what a node that stands still takes, and
-/// `stop` itself take it together.
+/// Divides the stop budget between late timers, a suspended node and `stop` itself, so that `stop` still ends within
+/// the budget.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Slack {
     pub(crate) late: Duration,
@@ -26,8 +27,8 @@ pub(crate) struct Slack {
 
 impl Slack {
     pub(crate) fn new(rng: &mut Rng, budget: Duration) -> Self {
-        // A hook that is killed first dies within 10 ms, and every process and timer takes its millisecond.
-        // On the node with the fastest clock the budget is over a little sooner.
+        // Leave a margin: a hook that is killed first exits within 10 ms, and each process and timer takes a
+        // millisecond. The budget also ends slightly sooner on the node with the fastest clock.
         let budget = (budget * 199 / 200).saturating_sub(Duration::from_millis(25));
         match rng.below(3) {
             0 => Self { late: Duration::ZERO, still: Duration::ZERO, stop: budget },
@@ -44,30 +45,31 @@ pub(crate) struct Storm {
     pub(crate) cluster: Cluster,
     pub(crate) runners: Vec<HostId>,
     pub(crate) slack: Slack,
-    /// Administrators change lengths of time.
+    /// Whether administrators change the configured times.
     pub(crate) retimes: bool,
-    /// The number of changes of who votes.
+    /// How often the voter set has been changed.
     pub(crate) edition: u32,
-    /// Who votes, by the configuration that was written last.
+    /// The voters according to the most recently written configuration.
     pub(crate) voters: Vec<HostId>,
-    /// Operators pause the resource and stop daemons meanwhile; chosen apart from everything else, so that storms without it stay as they are.
+    /// Generator for pauses, with daemons stopped during them. It is separate so that runs without pauses are
+    /// unaffected.
     pub(crate) pauses: Option<Rng>,
-    /// Other resources are started on the same hosts, and this one waits for its turn; chosen apart as well.
+    /// Separate generator for periods in which other resources occupy the start slots.
     pub(crate) crowds: Option<Rng>,
-    /// Clocks stand still or are slewed, and records of votes are lost; chosen apart as well.
+    /// Separate generator for stopped or slewed clocks and lost vote records.
     pub(crate) forgets: Option<Rng>,
-    /// A node starts with a file in which another one is missing, until somebody sees that; chosen apart as well.
+    /// Separate generator for configurations that temporarily omit a node.
     pub(crate) files: Option<Rng>,
-    /// There is a fence script, which is slow at times, or fails; chosen apart as well.
+    /// Separate generator for slow or failing fence scripts. Set if a fence script is configured.
     pub(crate) fences: Option<Rng>,
-    /// Daemons are replaced, several at once; chosen apart as well.
+    /// Separate generator for daemon restarts, several at once.
     pub(crate) restarts: Option<Rng>,
-    /// Nodes come and go, and files are wrong, also while votes are kept.
+    /// Whether membership changes and wrong configurations also occur while votes may be pinned.
     pub(crate) is_mixed: bool,
 }
 
 impl Storm {
-    /// Faults until `until`; each of them ends by itself, if not by then.
+    /// Injects faults until `until`. Each fault ends by itself, possibly later than that.
     pub(crate) fn blow(&mut self, world: &mut World, until: Time) {
         while world.now() < until {
             let gap = self.beats((1, 12_000));
@@ -91,7 +93,7 @@ impl Storm {
         }
     }
 
-    /// Thousandths of a heartbeat.
+    /// A random duration in the given range, in thousandths of a heartbeat.
     fn beats(&mut self, (least, most): (u32, u32)) -> Duration {
         self.rng.between((self.cluster.heartbeat * least / 1000, self.cluster.heartbeat * most / 1000))
     }
@@ -125,7 +127,7 @@ impl Storm {
             7 => vec![(now, Fault::KillDaemon(any)), (self.beats((1, 500)), Fault::StartDaemon(any))],
             8 => vec![(now, Fault::KillWorker(any))],
             9 => vec![(now, Fault::StopDaemon(any)), (lasts, Fault::StartDaemon(any))],
-            // To replace a worker takes a little of the budget.
+            // Freeze only the daemon, because replacing a worker uses some of the stop budget.
             10 if self.is_tight() => vec![(now, Fault::Freeze(any, Whom::Daemon)), (lasts, Fault::Thaw(any))],
             10 => self.freeze(any, lasts),
             11 => self.stand_still(any),
@@ -161,7 +163,7 @@ impl Storm {
         }
     }
 
-    /// One process stands still. A worker is needed only when the lease ends, so its host is often cut off as well.
+    /// Freezes one process. A worker is needed only when the lease expires, so its host is often isolated as well.
     fn freeze(&mut self, host: HostId, lasts: Duration) -> Vec<(Time, Fault)> {
         let whom = self.rng.pick(&[Whom::Daemon, Whom::Workers]);
         let mut plan = vec![(Duration::ZERO, Fault::Freeze(host, whom)), (lasts, Fault::Thaw(host))];
@@ -171,7 +173,7 @@ impl Storm {
         plan
     }
 
-    /// A host does nothing for a while that it can afford.
+    /// Suspends a host for a time that fits into the stop budget.
     fn stand_still(&mut self, host: HostId) -> Vec<(Time, Fault)> {
         let now = Duration::ZERO;
         let still = self.rng.between((Duration::ZERO, self.slack.still));
@@ -181,7 +183,7 @@ impl Storm {
         }
     }
 
-    /// What a host says, or hears as well, comes late.
+    /// Delays a host's outgoing messages, and possibly its incoming ones.
     fn slow_ways(&mut self, host: HostId, lasts: Duration) -> Vec<(Time, Fault)> {
         let now = Duration::ZERO;
         let extra = self.beats((10, 3_000));
@@ -192,7 +194,7 @@ impl Storm {
         both.collect()
     }
 
-    /// A host is cut off while its script does not do what it should.
+    /// Isolates a host while its script is slow or failing.
     fn moody_and_alone(&mut self, runner: HostId, lasts: Duration) -> Vec<(Time, Fault)> {
         let now = Duration::ZERO;
         let mood = Box::new(self.mood());
@@ -202,7 +204,7 @@ impl Storm {
         plan
     }
 
-    /// All files get other times, and one host is cut off meanwhile.
+    /// Changes the configured times on all hosts while one host is isolated.
     fn retime_all(&mut self, runner: HostId, lasts: Duration) -> Vec<(Time, Fault)> {
         let now = Duration::ZERO;
         let mut plan: Vec<_> = self.voters.iter().map(|host| (now, Fault::Retime(*host))).collect();
@@ -211,7 +213,8 @@ impl Storm {
         plan
     }
 
-    /// An operator pauses the resource, has some daemons stopped and started again or worse, and resumes it, perhaps before they are back.
+    /// An operator pauses the resource. Some daemons, workers or hosts are then stopped or crash. The operator resumes
+    /// the resource, possibly before they are back.
     fn maintenance(&mut self, world: &World) -> Vec<(Time, Fault)> {
         let (runner, all) = (world.kernel.exclusion.running().first().copied(), self.voters.clone());
         let beat = self.cluster.heartbeat;
@@ -245,7 +248,7 @@ impl Storm {
         plan
     }
 
-    /// Nobody gets a turn on some hosts for a while.
+    /// Occupies all start slots on some hosts for a while.
     fn crowd(&mut self) -> Vec<(Time, Fault)> {
         let (all, beat) = (self.voters.clone(), self.cluster.heartbeat);
         let Some(rng) = &mut self.crowds else { return Vec::new() };
@@ -259,7 +262,8 @@ impl Storm {
             .collect()
     }
 
-    /// A node gets a file in which another one is missing: while it is off, or by a reload at about the time at which it is cut off.
+    /// Gives a node a configuration that omits another node, either while it is off or by a reload at about the time it
+    /// is isolated.
     fn wrong_file(&mut self) -> Vec<(Time, Fault)> {
         let (all, beat) = (self.voters.clone(), self.cluster.heartbeat);
         let may = self.may_change_voters();
@@ -288,7 +292,7 @@ impl Storm {
         plan.into_iter().chain([(back + lasts, file(false))]).collect()
     }
 
-    /// The fence scripts of all hosts take their time, or fail for a while.
+    /// Makes the fence scripts of all hosts slow or failing for a while.
     fn fence_moods(&mut self) -> Vec<(Time, Fault)> {
         let (all, beat, usual) = (self.voters.clone(), self.cluster.heartbeat, self.usual());
         let Some(rng) = &mut self.fences else { return Vec::new() };
@@ -303,22 +307,23 @@ impl Storm {
         all.into_iter().map(&mut mood).collect()
     }
 
-    /// Hosts are turned off while their files name other nodes.
+    /// Whether hosts may be fenced while their configurations list different nodes.
     pub(crate) const fn mixes_fences_and_files(&self) -> bool {
         self.is_mixed && self.fences.is_some() && self.files.is_some()
     }
 
-    /// Votes may be kept for a node that never comes back, or be lost with a record.
+    /// Whether votes may be pinned. A pinned vote can belong to a node that never returns, or be lost with a record.
     const fn keeps_votes(&self) -> bool {
         self.pauses.is_some() || self.fences.is_some()
     }
 
-    /// Votes that are kept for a node that leaves for good are free only when it is fenced, or their records are removed.
+    /// Whether the voter set may change. Votes pinned to a node that leaves permanently become free only if it is
+    /// fenced or the records are removed.
     const fn may_change_voters(&self) -> bool {
         self.is_mixed || !self.keeps_votes()
     }
 
-    /// What the lease cannot help.
+    /// Faults outside the lease's guarantee.
     fn beyond(&mut self, which: u64, any: HostId, runner: HostId, lasts: Duration) -> Vec<(Time, Fault)> {
         let now = Duration::ZERO;
         match which {
@@ -337,12 +342,12 @@ impl Storm {
         }
     }
 
-    /// Where nothing else is late, `stop` takes all the time that there is.
+    /// Whether `stop` uses the whole stop budget, which leaves no room for other delays.
     const fn is_tight(&self) -> bool {
         self.slack.late.is_zero() && self.slack.still.is_zero()
     }
 
-    /// The script when nothing is wrong with it.
+    /// The script profile when no fault affects the script.
     pub(crate) fn usual(&self) -> Mood {
         let is_tight = self.is_tight();
         let least = if is_tight { self.slack.stop } else { Duration::from_millis(5) };
@@ -377,7 +382,7 @@ impl Storm {
         mood
     }
 
-    /// The ways from and to a host: all of them, or those of one other host.
+    /// The network paths from and to a host: either to all other voters or to one of them.
     fn ways(&mut self, host: HostId, (out, back): (bool, bool)) -> Vec<(HostId, HostId)> {
         let all: Vec<HostId> = self.voters.iter().copied().filter(|other| *other != host).collect();
         let others = if self.rng.percent(50) { vec![self.rng.pick(&all)] } else { all };
@@ -394,14 +399,14 @@ impl Storm {
         Self::cut_all(&ways, lasts)
     }
 
-    /// The host is alone, for long enough that somebody else may take over.
+    /// Isolates a host for long enough that another node may take over.
     fn isolate(&mut self, host: HostId, lasts: Duration) -> Vec<(Time, Fault)> {
         let others: Vec<HostId> = self.voters.iter().copied().filter(|other| *other != host).collect();
         let ways: Vec<_> = others.into_iter().flat_map(|other| [(host, other), (other, host)]).collect();
         Self::cut_all(&ways, lasts + self.cluster.heartbeat * 4)
     }
 
-    /// The cluster falls into two parts.
+    /// Partitions the cluster into two groups.
     fn split(&mut self, lasts: Duration) -> Vec<(Time, Fault)> {
         let (mut here, mut there) = (Vec::new(), Vec::new());
         for host in self.voters.clone() {
@@ -411,7 +416,8 @@ impl Storm {
         Self::cut_all(&ways.collect::<Vec<_>>(), lasts + self.cluster.heartbeat * 4)
     }
 
-    /// Voters crash when they have just voted, with disks that are slow or fail; the new holder is alone, and another node wants the lease.
+    /// Voters crash just after voting, with slow or failing disks. The new holder is then isolated, and another node
+    /// requests the lease.
     fn amnesia(&mut self, runner: HostId, lasts: Duration) -> Vec<(Time, Fault)> {
         let others: Vec<HostId> = self.runners.iter().copied().filter(|host| *host != runner).collect();
         let heir = self.rng.pick(&others);
@@ -433,8 +439,8 @@ impl Storm {
                 plan.push((crash, Fault::PowerLoss(*host)));
                 match what_is_read {
                     0..30 => plan.push((boot, Fault::DiskFails(*host, true))),
-                    // What a damaged record has promised is known only where the times are the same for ever.
-                    // And a vote that was kept is lost with its record.
+                    // The hold of a damaged record is known only if the times never change. A pinned vote would also be
+                    // lost with its record.
                     30..50 if !self.retimes && !self.keeps_votes() => plan.push((boot, Fault::DiskDamaged(*host))),
                     _ => plan.push((boot, Fault::DiskFails(*host, false))),
                 }
@@ -450,7 +456,7 @@ impl Storm {
         plan
     }
 
-    /// Answers to the primary come later and later, then none.
+    /// Delays the replies to the primary, then isolates it.
     fn slow_then_alone(&mut self, runner: HostId, lasts: Duration) -> Vec<(Time, Fault)> {
         let extra = self.beats((300, 900));
         let others: Vec<HostId> = self.voters.iter().copied().filter(|host| *host != runner).collect();
@@ -466,14 +472,14 @@ impl Storm {
         plan
     }
 
-    /// The node that runs the resource has no vote too many. It gives the lease back and takes it again, while what it says takes its time: what
-    /// it said of the first lease arrives under the second one.
+    /// The holder has a bare quorum. It releases the lease and wins it again while its messages are delayed, so that
+    /// the release of the first lease arrives during the second.
     fn late_release(&mut self, runner: HostId) -> Vec<(Time, Fault)> {
         let mut others: Vec<HostId> = self.voters.iter().copied().filter(|host| *host != runner).collect();
-        // A watchdog that hears of a release tells the others at once.
+        // A witness forwards a release to the other nodes at once.
         others.sort_by_key(|host| self.cluster.nodes[host.0].role != Role::Watchdog);
         let (near, far) = others.split_at(self.voters.len() / 2);
-        // By then the others have forgotten that they voted for it.
+        // By then the votes of the unreachable nodes have expired.
         let again = self.beats((7_000, 8_000));
         let back = again + self.beats((300, 900));
         let end = again + self.cluster.heartbeat * 8;
@@ -491,8 +497,9 @@ impl Storm {
         plan
     }
 
-    /// Two voters join in a hurry. The node that runs the resource hears of neither, and has no more than one of the old ones to vote for it, which
-    /// hears of the first alone: these two are a majority of what the cluster was, and the others one of what it is.
+    /// Two voters join in quick succession. The holder learns of neither, and is supported by only one old voter, which
+    /// learns only of the first. These two are a quorum of the old voter set, and the others are a quorum of the new
+    /// one.
     fn hasty_steps(&mut self, world: &World, runner: HostId) -> Vec<(Time, Fault)> {
         let spare: Vec<HostId> =
             self.cluster.spare.iter().map(|at| HostId(*at)).filter(|host| !self.voters.contains(host)).collect();
@@ -520,14 +527,14 @@ impl Storm {
             plan.push((begins - beat, Fault::Voters(joins, *edition, config(joins, voters))));
             plan.push((begins - beat, Fault::Boot(joins)));
         }
-        // Some leave in the file what was refused.
+        // Some administrators leave a refused change in the configuration.
         let takes_back = self.rng.percent(50);
         let attempt = |host: HostId, (edition, voters): &(u32, Vec<HostId>)| {
             let config = config(host, voters);
             if takes_back { Fault::TryVoters(host, *edition, config) } else { Fault::Voters(host, *edition, config) }
         };
         plan.extend([near, far].map(|host| (begins, attempt(host, &one_more))));
-        // The second step is refused until enough nodes are seen with the first.
+        // The second step is refused until enough nodes are known to have activated the first.
         let next = begins + self.beats((1_050, 1_500));
         for again in 0..10 {
             plan.extend([far, first].map(|host| (next + beat * again / 5, attempt(host, &two_more))));
@@ -543,7 +550,7 @@ impl Storm {
         plan
     }
 
-    /// What is in the configuration of all nodes at the end, however they have come so far.
+    /// Gives all voters the final voter set, whichever changes they have received so far.
     pub(crate) fn settle_voters(&self, world: &mut World) {
         for host in &self.voters {
             let config = self.cluster.config_with(host.0, |at| self.voters.contains(&HostId(at)));
@@ -564,7 +571,7 @@ impl Storm {
         names
     }
 
-    /// Whether the last change of voters has come into force at a majority of them.
+    /// Whether a quorum of the voters has activated the latest voter set.
     pub(crate) fn is_agreed(&self, world: &World) -> bool {
         let names = self.names();
         world.kernel.resources().all(|resource| {
@@ -574,8 +581,8 @@ impl Storm {
         })
     }
 
-    /// Two voters join, one after the other; one old node hears of neither in time, and one of the first alone. These two, a majority of what
-    /// the cluster was, are then cut off from the others, a majority of what it is.
+    /// Two voters join one after the other. One old node learns of neither in time, and another only of the first.
+    /// These two, a quorum of the old voter set, are then cut off from the others, a quorum of the new one.
     fn forget_two(&mut self, world: &mut World) -> Vec<(Time, Fault)> {
         if !self.may_change_voters() {
             return Vec::new();
@@ -618,7 +625,7 @@ impl Storm {
         late
     }
 
-    /// The administrator adds or removes one voter, node by node, when the last change has come into force at a majority of the nodes.
+    /// Adds or removes one voter, node by node, provided that a quorum has activated the previous change.
     fn change_voters(&mut self, world: &mut World) -> Vec<(Time, Fault)> {
         if !self.may_change_voters() {
             return Vec::new();
@@ -647,7 +654,7 @@ impl Storm {
         let in_it = self.voters.clone();
         for host in &in_it {
             let config = self.cluster.config_with(host.0, |at| in_it.contains(&HostId(at)));
-            // Some administrators forget a node.
+            // Some administrators forget a node and update it much later.
             let after = match before.contains(host) {
                 false => Duration::ZERO,
                 true if self.rng.percent(20) => self.beats((1, 60_000)),

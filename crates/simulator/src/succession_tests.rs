@@ -1,4 +1,5 @@
-//! From one process to the next on the same host: daemons that are replaced, and workers that die with something in hand.
+//! Tests of process replacement on one host: daemons that restart, and workers that die while responsible for a
+//! resource.
 
 use std::time::Duration;
 
@@ -18,7 +19,7 @@ const W: HostId = HostId(2);
 const BEAT: Duration = Duration::from_secs(1);
 const SEEDS: u64 = 10;
 
-/// It runs on `a`. Its `stop` takes much longer than votes bind; its `kill` takes no time.
+/// A cluster in which the resource runs on `a`. Its `stop` takes much longer than the hold, and its `kill` is fast.
 fn running(seed: u64) -> World {
     let mut cluster = Cluster::three().with_lease();
     (cluster.kill_timeout, cluster.stop_timeout) = (Some(BEAT), BEAT * 20);
@@ -57,7 +58,7 @@ fn daemons_that_are_replaced_go_on_with_the_epoch_and_need_no_disk() {
 
 #[test]
 fn what_a_killed_worker_has_left_is_killed_though_no_record_tells_of_its_lease() {
-    // In the middle of `stop`, and before it.
+    // Kill the worker during `stop`, and before it.
     for after in [BEAT * 4, Duration::ZERO] {
         for seed in 0..SEEDS {
             let mut world = running(seed);
@@ -91,7 +92,7 @@ fn the_lease_of_a_worker_that_died_long_ago_keeps_no_node_from_being_primary() {
 fn all_daemons_may_be_away_for_the_lease_less_a_heartbeat_and_the_time_to_renew_it() {
     for seed in 0..SEEDS {
         let mut world = running(seed);
-        // At either of two heartbeats.
+        // Vary which of two consecutive heartbeats the fault follows.
         world.run_for(BEAT * u32::from(seed % 2 == 0));
         for host in [A, B, W] {
             world.apply(Fault::KillDaemon(host));
@@ -144,7 +145,7 @@ fn a_primary_that_is_stopped_and_started_while_the_witness_is_off_gives_its_vote
     }
 }
 
-/// The nodes in the file of a host change, and its daemon is started anew in the place of a reload.
+/// Changes the node list of a host and applies it by a daemon restart instead of a reload.
 fn restart_with(world: &mut World, host: HostId, config: Config) {
     world.apply(Fault::KillDaemon(host));
     world.apply(Fault::Voters(host, 1, Box::new(config)));
@@ -222,7 +223,7 @@ fn a_daemon_may_die_before_any_of_its_actions() {
             world.run_for(BEAT * 10);
             let exclusion = &world.kernel.exclusion;
             assert!(exclusion.broken().is_empty() && world.has_run_for(BEAT * 4), "{story:?}, {actions}, {is_cut_off}");
-            // The first three interrupt nothing by themselves.
+            // The first three scenarios cause no interruption by themselves.
             assert!(is_cut_off || at >= 3 || exclusion.changes.len() == 1, "{story:?}, {actions}");
         }
     }

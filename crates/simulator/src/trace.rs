@@ -1,19 +1,20 @@
-//! What happened, line by line, for the reader of a failure. Costs nothing while it is off: a run that fails is run again with it.
+//! The trace of a run, for diagnosing a failure. It costs nothing while disabled; a failed run is repeated with tracing
+//! enabled.
 
 use std::fmt::Write;
 
 use crate::agenda::Time;
 
-/// Lines of a trace that are shown: the end of a long run is what matters.
+/// The number of lines printed from the end of a trace, which is the relevant part of a long run.
 const SHOWN: usize = 3000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd)]
 pub(crate) enum Detail {
-    /// Nothing is kept.
+    /// Nothing is recorded.
     Off,
-    /// Decisions, hooks, faults.
+    /// Records decisions, hooks and faults.
     Story,
-    /// Every message and timer, too.
+    /// Also records every message and timer.
     All,
 }
 

@@ -1,5 +1,6 @@
-//! A story for each rule of the lease that storms seldom need: with the rule it ends well, and without it the resource runs twice, or an epoch goes back.
-//! Decides what goes wrong and when; never whether that was borne well.
+//! A scripted scenario for each lease rule that random faults seldom exercise. With the rule, the scenario is safe.
+//! Without it, the resource runs twice or an epoch decreases. The scenarios only inject faults; they do not check the
+//! result.
 
 use std::time::Duration;
 
@@ -16,20 +17,21 @@ use crate::world::World;
 const A: HostId = HostId(0);
 const B: HostId = HostId(1);
 const W: HostId = HostId(2);
-/// These two join later.
+/// `S` and `T` join later.
 const S: HostId = HostId(3);
 const T: HostId = HostId(4);
 const BEAT: Duration = Duration::from_secs(1);
-/// Long enough for several steps of an administrator.
+/// Long enough for several administrator actions within one lease.
 const LEASE_BEATS: u32 = 20;
-/// By then votes are free that nobody renews.
+/// Votes that are not renewed expire within this time.
 const LONG: Duration = Duration::from_secs(30);
-/// By then all have heard of a change.
+/// All nodes learn of a change within this time.
 const SHORT: Duration = Duration::from_secs(5);
-/// Each story is told with so many seeds.
+/// The number of seeds with which each scenario runs.
 const SEEDS: u64 = 10;
 
-/// What is broken in the story of a rule, with the rules that are in force now; `None`: it has no story.
+/// Runs the scenario of a rule with the currently enabled rules and returns the violations; `None` if the rule has no
+/// scenario.
 pub(crate) fn spring(rule: Rule) -> Option<Vec<String>> {
     let story: fn(&mut World) = match rule {
         Rule::MakeWay => deaf_hook,
@@ -61,7 +63,7 @@ fn cluster() -> Cluster {
     cluster
 }
 
-/// These hosts get the file with the first `count` nodes, and are switched on if they are not.
+/// Gives these hosts the configuration with the first `count` nodes, and boots those that are off.
 fn give_file(world: &mut World, hosts: &[HostId], count: u32) {
     for host in hosts {
         let config = cluster().config_with(host.0, |at| at < count as usize);
@@ -70,7 +72,8 @@ fn give_file(world: &mut World, hosts: &[HostId], count: u32) {
     }
 }
 
-/// `a` holds the lease with the vote of `w` alone. The new nodes are there, each with the first file that has it.
+/// Leaves `a` holding the lease with only the vote of `w` and its own. Boots each new node with the first configuration
+/// that lists it.
 fn bare_majority(world: &mut World) {
     world.isolate(A);
     world.apply(Fault::Heal(A, W));
@@ -80,7 +83,7 @@ fn bare_majority(world: &mut World) {
     world.run_for(LONG);
 }
 
-/// `disconnect` hangs and ignores TERM when the lease ends.
+/// `disconnect` hangs and ignores SIGTERM when the lease expires.
 fn deaf_hook(world: &mut World) {
     world.apply(Fault::SetMood(A, Box::new(Mood { notices: Behaviour::IgnoresTerm, ..Mood::good() })));
     world.isolate(A);
@@ -93,7 +96,7 @@ fn slow_stop(world: &mut World) {
     world.isolate(A);
 }
 
-/// The holder's file asks for a longer lease than the voters have promised.
+/// The holder's configuration gets a longer lease than the voters have promised.
 fn longer_lease(world: &mut World) {
     world.kernel.host_mut(A).config.resources[0].lease *= 2;
     world.apply(Fault::Hangup(A));
@@ -101,7 +104,7 @@ fn longer_lease(world: &mut World) {
     world.isolate(A);
 }
 
-/// The worker that follows a dead one gets a vote, and no majority, before it knows that the resource runs.
+/// The replacement of a dead worker gets one vote, but no quorum, before it knows that the resource is running.
 fn lost_round(world: &mut World) {
     bare_majority(world);
     world.apply(Fault::SetMood(A, Box::new(Mood { status_takes: (BEAT * 2, BEAT * 2), ..Mood::good() })));
@@ -111,7 +114,7 @@ fn lost_round(world: &mut World) {
     world.isolate(A);
 }
 
-/// Two nodes are added within one lease, and its holder knows of neither.
+/// Two nodes are added within one lease, and the holder learns of neither.
 fn two_reloads(world: &mut World) {
     give_file(world, &[B], 4);
     bare_majority(world);
@@ -120,7 +123,7 @@ fn two_reloads(world: &mut World) {
     give_file(world, &[B, S], 5);
 }
 
-/// A node is off while two are added to its file.
+/// Two nodes are added to a node's configuration while it is off.
 fn restart_with_two_more(world: &mut World) {
     give_file(world, &[S], 5);
     bare_majority(world);
@@ -128,7 +131,7 @@ fn restart_with_two_more(world: &mut World) {
     give_file(world, &[B], 5);
 }
 
-/// After two changes a majority is left of which none has voted for the last lease.
+/// After two membership changes, a quorum remains in which no node voted for the last lease.
 fn new_majority(world: &mut World) {
     world.kernel.host_mut(B).config.resources[0].auto_takeover = false;
     give_file(world, &[B], 4);

@@ -1,4 +1,5 @@
-//! The process of a worker: carries out what [`Guardian`] decides, as the program does with its scripts. Decides nothing.
+//! A simulated worker process. It executes the actions of [`Guardian`], as the real program does with its scripts, and
+//! makes no decisions.
 
 use hastmon_core::guardian::{Action, Brief, Charge, Guardian, Input};
 use hastmon_core::hooks::{Call, Hook, Limits};
@@ -19,7 +20,7 @@ pub(crate) struct WorkerProcess {
     pub(crate) core: Box<Guardian>,
     waker: Waker,
     who: String,
-    /// For the checks alone: an operator answers for what it starts.
+    /// Whether an operator forced the start. Used only by the simulator's checks.
     is_forced: bool,
 }
 
@@ -47,7 +48,7 @@ impl WorkerProcess {
             Happening::ToWorker | Happening::Readable(_) | Happening::Closed(_) => None,
             other => unreachable!("{other:?} is not for a worker"),
         };
-        // Messages that wait are read before the clock.
+        // Pending messages are handled before the timer.
         while let Some(input) = kernel.channel(self.pid).unread.pop_front().or_else(|| own.take()) {
             if let Input::Brief(brief) = &input {
                 self.is_forced = says_forced(brief).unwrap_or(self.is_forced);
@@ -60,7 +61,7 @@ impl WorkerProcess {
         Life::GoesOn
     }
 
-    /// Carries out what was decided, and sets the timer.
+    /// Executes the worker's actions and sets the timer.
     fn finish(&mut self, kernel: &mut Kernel, actions: Vec<Action>) -> Life {
         self.note_what_runs(kernel);
         for action in actions {
@@ -81,7 +82,7 @@ impl WorkerProcess {
                 Action::FenceMyself | Action::Reboot => {
                     unreachable!("no host of the simulator does anything when `stop` fails")
                 }
-                // Scripts alone run here, which nobody can watch.
+                // The simulation has only scripts, so there is no process to monitor.
                 Action::Watch { .. } => {}
                 Action::Event(event) => kernel.tell(self.host, &self.who, || event.to_string()),
                 Action::Exit => return Life::Ends,
@@ -117,7 +118,7 @@ impl WorkerProcess {
         kernel.run_script((self.host, self.resource), self.pid, call);
     }
 
-    /// `start` begins inside the lease alone, and under an epoch that is not lower than that of any start before.
+    /// Checks that `start` begins only within the lease, and with an epoch no lower than that of any earlier start.
     fn check_lease(&self, kernel: &mut Kernel, call: &Call) {
         if call.hook != Hook::Start || !kernel.lease {
             return;

@@ -1,4 +1,5 @@
-//! The simulation as a whole: one event after the other happens to kernel and processes, until somebody has seen enough.
+//! The simulation's event loop. It delivers events to the kernel and the processes until a time limit or a condition is
+//! reached.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -27,18 +28,18 @@ mod excused;
 mod faults;
 mod recovery;
 
-/// More events than this for each resource within a second of simulated time: somebody is in a loop.
+/// More events than this per resource in one simulated second indicate a busy loop.
 const MAX_EVENTS_IN_A_SECOND: u64 = 20_000;
 
 #[derive(Debug)]
 pub(crate) struct World {
     pub(crate) kernel: Kernel,
     processes: BTreeMap<Pid, Process>,
-    /// Processes that are stopped, and what they will find when they go on.
+    /// Frozen processes, each with the events that it receives when it continues.
     frozen: BTreeMap<Pid, Vec<Happening>>,
-    /// Crashes that would leave the resource running with nobody to stop it do not happen.
+    /// Skip crashes that would leave the resource running with no process to stop it.
     pub(crate) gentle: bool,
-    /// With the lease: faults that it cannot help do not happen.
+    /// Skip faults that are outside the lease's guarantee.
     pub(crate) strict: bool,
     /// How often each kind of fault has happened.
     pub(crate) faults: BTreeMap<&'static str, usize>,
@@ -62,7 +63,7 @@ impl Process {
     }
 }
 
-/// Whoever looks for the reason of a failure wants to see what happened.
+/// Prints the trace when a run panics.
 impl Drop for World {
     fn drop(&mut self) {
         if std::thread::panicking() {
@@ -72,7 +73,7 @@ impl Drop for World {
 }
 
 impl World {
-    /// All hosts are switched on within the first tenth of a second, but for those that are `off`.
+    /// Creates the simulation. All hosts except those in `off` are powered on within the first 100 ms.
     pub(crate) fn new(kernel: Kernel, off: &[usize]) -> Self {
         let mut world = Self {
             kernel,
@@ -94,7 +95,7 @@ impl World {
         self.kernel.now
     }
 
-    /// Something will go wrong then.
+    /// Schedules a fault.
     pub(crate) fn at(&mut self, when: Time, fault: Fault) {
         self.kernel.agenda.add(when, What::Fault(fault));
     }
@@ -105,12 +106,12 @@ impl World {
         self.kernel.now = until;
     }
 
-    /// Runs until something is so; says how long that took. It fails when it takes longer than `limit`.
+    /// Runs until the condition holds and returns the elapsed time. Panics if that takes longer than `limit`.
     pub(crate) fn until(&mut self, limit: Duration, what: &str, is_so: impl Fn(&Self) -> bool) -> Duration {
         self.until_or(limit, is_so).unwrap_or_else(|| panic!("not within {limit:?}: {what}"))
     }
 
-    /// Runs until something is so; says how long that took, or that it took longer than `limit`.
+    /// Runs until the condition holds and returns the elapsed time; `None` if that takes longer than `limit`.
     pub(crate) fn until_or(&mut self, limit: Duration, is_so: impl Fn(&Self) -> bool) -> Option<Duration> {
         let since = self.now();
         while !is_so(self) {
@@ -189,7 +190,7 @@ impl World {
         self.live_or_end(pid, life);
     }
 
-    /// Connections that were on their way to a process that is gone are closed with it.
+    /// Closes a connection that was accepted for a process that has since exited.
     fn happen_to_nobody(&mut self, happening: Happening) {
         if let Happening::Accepted(end) = happening {
             self.kernel.close(end);
@@ -221,7 +222,7 @@ impl World {
         self.end(pid, WorkerExit::Signal(9));
     }
 
-    /// A process is gone; its descriptors are closed, and those who are connected to it find out.
+    /// Removes a process that has exited, closes its connections and notifies the processes connected to it.
     fn end(&mut self, pid: Pid, exit: WorkerExit) {
         self.frozen.remove(&pid);
         match self.processes.remove(&pid) {
@@ -241,7 +242,7 @@ impl World {
         self.kernel.close_all_of(pid);
     }
 
-    /// What `hastmonctl status` says on a host, if its daemon answers.
+    /// The result of `hastmonctl status` on a host, if its daemon replies.
     pub(crate) fn status(&mut self, host: HostId) -> Option<Detail> {
         let pid = self.daemon_of(host)?;
         self.happen_to(pid, Happening::Control(Request::Status { resources: vec![RESOURCE.to_string()] }));
@@ -250,8 +251,9 @@ impl World {
         entries.pop()?.outcome.ok()?.detail
     }
 
-    /// A healthy holder is never fenced. Of two hosts that are cut from each other one is; and one that does not hear that a pause is over, or holds by
-    /// votes alone that were kept for it during a pause; and one that has come back so lately that this could not be heard.
+    /// Checks that a healthy holder is never fenced. The exceptions are: one of two hosts that are partitioned from
+    /// each other; a holder that has not learned that a pause is over, or relies only on votes pinned during a pause;
+    /// and a host that returned too recently for the others to know.
     fn judge_fence(&mut self, id: FenceId) {
         let Some((target, of)) = self.kernel.target_of_fence(id).filter(|(host, _)| !self.kernel.host(*host).paused)
         else {
@@ -272,20 +274,20 @@ impl World {
         }
     }
 
-    /// A reload is judged at once, and the nodes of this configuration are taken.
+    /// Whether the host's daemon would process a reload at once and accept the nodes of this configuration.
     pub(crate) fn would_take(&self, host: HostId, config: &Config) -> bool {
         let is_awake = |pid: Pid| !self.frozen.contains_key(&pid) && !self.kernel.host(host).paused;
         self.daemon_of(host).is_some_and(is_awake)
             && self.daemon(host).is_some_and(|daemon| daemon.core.why_not_change_nodes(config).is_none())
     }
 
-    /// The nodes that vote as far as the daemon of a host is concerned.
+    /// The active voter set of the first resource on a host.
     #[cfg(test)]
     pub(crate) fn voters_in_force(&self, host: HostId) -> Option<Vec<String>> {
         self.voters_of(host, ResourceId::FIRST)
     }
 
-    /// The same for any resource.
+    /// The active voter set of a resource on a host.
     pub(crate) fn voters_of(&self, host: HostId, resource: ResourceId) -> Option<Vec<String>> {
         let voters = self.daemon(host)?.core.resource(&resource.name())?.voters_in_force()?;
         let mut names: Vec<String> = voters.iter().map(str::to_string).collect();
@@ -318,7 +320,7 @@ impl World {
     }
 
     #[cfg(test)]
-    /// Connections that some process holds, counted at both ends.
+    /// The number of open connection endpoints. A connection has two.
     pub(crate) fn open_ends(&self) -> usize {
         self.kernel.open_ends()
     }
@@ -336,7 +338,7 @@ impl World {
         self.kernel.exclusion.running().contains(&host)
     }
 
-    /// Each resource has run on one host, and no other, for so long.
+    /// Whether each resource has run on exactly one host for at least `span`.
     pub(crate) fn has_run_for(&self, span: Duration) -> bool {
         self.kernel.exclusions().all(|of| of.running().len() == 1 && self.now() - of.since() >= span)
     }

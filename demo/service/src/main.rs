@@ -1,8 +1,8 @@
-//! The service of the demonstration: it answers every connection with one line. Needs nothing but itself.
+//! The demo service, which answers every connection with one line and needs nothing else.
 //!
-//! - `serve PORT NAME`: listens on 127.0.0.1:PORT and says NAME to whoever connects
-//! - `ask PORT`: prints what the service says; exit 1 when nobody answers
-//! - `clock`: prints milliseconds of a clock that no one can set, for scripts that measure
+//! - `serve PORT NAME`: listens on 127.0.0.1:PORT and sends NAME to each client
+//! - `ask PORT`: prints the service's reply, and exits with 1 if there is none
+//! - `clock`: prints the milliseconds of a monotonic clock, for scripts that measure time
 
 use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
@@ -11,17 +11,17 @@ use std::time::Duration;
 
 use rustix::time::{ClockId, clock_gettime};
 
-/// How long one question may take. An answer from this host comes at once or never.
+/// The timeout of one request. A reply from this host comes at once or never.
 const PATIENCE: Duration = Duration::from_millis(500);
 
-/// A greeting is a line; nobody sends more than this.
+/// The maximum length of the one-line greeting.
 const LONGEST_GREETING: u64 = 200;
 
 fn serve(port: u16, name: &str) -> io::Result<()> {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port))?;
     let greeting = format!("{name}\n");
     for caller in listener.incoming() {
-        // A caller that hangs up is no reason to end the service.
+        // A client that disconnects is no reason to stop the service.
         let _ = caller.and_then(|mut caller| caller.write_all(greeting.as_bytes()));
     }
     Ok(())

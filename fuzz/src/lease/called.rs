@@ -1,16 +1,16 @@
-//! The nodes that a daemon calls. They answer in order: as willing secondaries, or with anything.
+//! The peers that a daemon connects to. They reply in order, either as cooperative secondaries or with arbitrary data.
 
 use super::*;
 
 #[derive(Default)]
 pub(super) struct Called {
-    /// The links, and who is at their other ends.
+    /// The peer at the other end of each link.
     nodes: BTreeMap<LinkId, String>,
     unanswered: VecDeque<(LinkId, List)>,
 }
 
 impl Called {
-    /// Does what concerns them.
+    /// Executes the daemon actions that concern outbound links.
     pub(super) fn carry_out(&mut self, action: &Action) {
         match action {
             Action::OpenLink(id, call) => {
@@ -32,7 +32,7 @@ impl Called {
         self.unanswered.retain(|(of, _)| *of != id);
     }
 
-    /// What becomes of the oldest message. Without bytes all goes well.
+    /// Answers the oldest message or fails its link. With empty input, the reply is cooperative.
     pub(super) fn answer(&mut self, input: &mut Input<'_>) -> Option<DaemonInput> {
         let (id, message) = self.unanswered.pop_front()?;
         let (node, how) = (self.nodes[&id].clone(), input.byte() % 8);
@@ -74,7 +74,7 @@ impl Called {
     }
 }
 
-/// Within one session.
+/// The reply to a message of one session.
 fn answer(node: &str, message: &List, input: &mut Input<'_>) -> Option<List> {
     if let Ok(Hello { version, voters, .. }) = Hello::decode(message) {
         return Some(Welcome { protocol: 1, version, node: node.to_string(), voters }.encode());

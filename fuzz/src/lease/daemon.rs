@@ -1,4 +1,4 @@
-//! A whole daemon with real guardians, among nodes that say anything.
+//! Fuzzes a whole daemon with real workers, among peers that send arbitrary messages.
 
 use super::called::Called;
 use super::*;
@@ -8,16 +8,16 @@ struct Daemons {
     now: Instant,
     last_conn: u64,
     last_seq: u64,
-    /// Who is connected by protocol 1.
+    /// Open inbound connections of protocol 1.
     open: BTreeSet<ConnId>,
-    /// Those of them that speak in bundles.
+    /// The connections that use bundles.
     shared: BTreeSet<ConnId>,
     called: Called,
-    /// With what `status` says while all is well.
+    /// Pending `status` runs, each with its exit code in the healthy case.
     checks: Vec<(u64, i32)>,
     guardians: Guardians,
     records: Vec<u64>,
-    /// Answers that no record stands behind would be a vote that a crash forgets.
+    /// The last vote record was written. A vote sent without a record would be lost in a crash.
     written: bool,
     is_found: bool,
     highest: u64,
@@ -25,7 +25,7 @@ struct Daemons {
     exited: bool,
 }
 
-/// The bytes after the mark.
+/// Runs the target on the bytes after the lease marker.
 pub(crate) fn daemon(data: &[u8]) {
     let mut input = Input::new(data);
     let (daemon, actions) = Daemon::new(START, configs()[0].clone(), PeerProtocol::Lease, number(&mut input));
@@ -64,7 +64,7 @@ impl Daemons {
                 self.tell(DaemonInput::Timer);
             }
             2 => {
-                // The end of time stands for never.
+                // The largest instant means never.
                 let due = self.daemon.next_deadline().filter(|due| due.as_nanos() < u64::MAX);
                 self.now = due.unwrap_or(self.now).max(self.now);
                 self.tell(DaemonInput::Timer);
@@ -97,7 +97,7 @@ impl Daemons {
         ConnId(self.last_conn)
     }
 
-    /// All that the daemon asks for works, for so many seconds: chance alone would never get a lease, or a calm resource.
+    /// Runs without faults for `seconds`. Random input alone would never reach a lease or the steady path.
     fn go_well(&mut self, seconds: usize) {
         let end = self.now + Duration::from_secs(seconds as u64);
         for _ in 0..MAX_FREE_STEPS {

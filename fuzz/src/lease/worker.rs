@@ -1,4 +1,4 @@
-//! A worker among nodes, and below a main daemon, that say anything.
+//! Fuzzes a role machine with its worker in lease mode, with arbitrary input from peers and from the daemon.
 
 use super::super::orders::Order;
 use super::*;
@@ -16,7 +16,7 @@ struct Nodes {
     farewell: Option<Farewell>,
 }
 
-/// The bytes after the mark.
+/// Runs the target on the bytes after the lease marker.
 pub(crate) fn worker(data: &[u8]) {
     let mut input = Input::new(data);
     let role = role(&mut input);
@@ -24,7 +24,7 @@ pub(crate) fn worker(data: &[u8]) {
     let how = input.byte();
     let is_primary = role == Role::Primary;
     let lease = LeasePart {
-        // A primary alone follows somebody who held the lease or won it.
+        // Only a primary inherits a lease from a previous role machine.
         grant: (is_primary && how & 1 == 1).then(|| grant(&mut input)),
         force: how & 2 == 2,
         keep_until: (is_primary && how & 4 == 4).then(|| START + span(&mut input)),
@@ -241,11 +241,11 @@ impl Nodes {
             for id in std::mem::take(&mut self.killed) {
                 self.end_hook(id, Exit::Signal(9));
             }
-            // Waiting for their limits takes as many steps as heartbeats pass meanwhile.
+            // End the hooks now: waiting for their timeouts would take one step per heartbeat.
             for id in self.hooks.clone() {
                 self.end_hook(id, Exit::Code(1));
             }
-            // A fence script ends by its limit, which the process minds.
+            // The surrounding process enforces the fence script's timeout, so report its exit here.
             self.tell(WorkerInput::FenceExited(Exit::Code(1), Vec::new()));
             if self.farewell.is_some() {
                 return;

@@ -1,5 +1,5 @@
-//! Addresses of nodes: `[tcp4://|tcp6://|tcp://]host[:port]`, and several of one node with `+` between them. Decides what is an address and
-//! what is not. Never resolves a name.
+//! Parses and validates node addresses: `[tcp4://|tcp6://|tcp://]host[:port]`. Several addresses of one node are joined
+//! with `+`. Never resolves a name.
 
 use alloc::borrow::ToOwned;
 use alloc::format;
@@ -11,32 +11,32 @@ use core::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-/// The TCP port of an address that names none.
+/// The TCP port of an address without a port.
 pub const DEFAULT_PORT: u16 = 8458;
 
-/// The TCP port of `metrics` when it names none.
+/// The TCP port of a `metrics` address without a port.
 pub const METRICS_PORT: u16 = 9458;
 
-/// What stands between several addresses of one node, where each word is a node.
+/// Joins several addresses of one node in lists where each token is a node.
 const BETWEEN: &str = "+";
 
-/// The longest host name that DNS can carry, in bytes.
+/// The longest DNS host name, in bytes.
 const MAX_HOST_LEN: usize = 253;
-/// The longest part between two dots of a host name that DNS can carry, in bytes.
+/// The longest DNS label (the text between two dots), in bytes.
 const MAX_LABEL_LEN: usize = 63;
 
-/// Where a daemon listens, or where another one is found.
+/// A listen address, or the address of a peer.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Address {
-    /// As written in the configuration: `status` shows it so.
+    /// The address as written in the configuration; `status` shows this form.
     pub text: String,
     /// The host.
     pub host: Host,
     /// The TCP port, never 0.
     pub port: u16,
-    /// The version of the Internet protocol that was asked for.
+    /// The IP version that the scheme requests.
     pub family: Family,
-    /// Further addresses of the same node, in other networks. None of them has any itself.
+    /// Further addresses of the same node, in other networks. These have no further addresses themselves.
     pub also: Vec<Self>,
 }
 
@@ -45,11 +45,11 @@ pub struct Address {
 pub enum Host {
     /// A literal address; its version agrees with the family of the [`Address`].
     Ip(IpAddr),
-    /// A name that the system has to look up.
+    /// A host name that has to be resolved.
     Name(String),
 }
 
-/// Which version of the Internet protocol an address may use.
+/// The IP versions that an address may use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Family {
     /// `tcp4://`: version 4.
@@ -60,43 +60,43 @@ pub enum Family {
     Any,
 }
 
-/// Why a text is no address.
+/// Why a text is not a valid address.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AddressError {
-    /// It begins with something else than a known scheme.
+    /// The scheme is unknown.
     #[error("unknown scheme `{0}`")]
     Scheme(String),
-    /// There is no host in it.
+    /// The host is missing.
     #[error("it has no host")]
     NoHost,
     /// The host is neither a literal address nor a name.
     #[error("its host is neither a name nor a literal address")]
     Host,
-    /// The host ends in a number, as only version 4 addresses do, but is none.
+    /// The host ends in a number, like an IPv4 address, but is not a valid one.
     #[error("its host is not an IPv4 address")]
     Ipv4,
-    /// A name where only a literal address will do.
+    /// The host is a name where a literal address is required.
     #[error("its host is a name")]
     Name,
-    /// What stands between the brackets is not an IPv6 address.
+    /// The text in brackets is not an IPv6 address.
     #[error("what stands in brackets is not an IPv6 address")]
     Ipv6,
-    /// A bracket is missing, or something else than a port follows it.
+    /// A bracket is missing, or the closing bracket is followed by something other than a port.
     #[error("its brackets do not enclose a host")]
     Brackets,
     /// Several colons outside of brackets.
     #[error("an IPv6 address must stand in brackets")]
     BareIpv6,
-    /// The port is no number from 1 to 65535.
+    /// The port is not a number from 1 to 65535.
     #[error("its port is not a number from 1 to 65535")]
     Port,
-    /// The scheme asks for one version and the literal address is of the other.
+    /// The scheme and the literal address have different IP versions.
     #[error("its scheme and its host are of different versions of IP")]
     Family,
 }
 
 impl AddressError {
-    /// What to do about it.
+    /// A hint on how to fix the address.
     pub(super) const fn hint(&self) -> &'static str {
         match self {
             Self::Ipv6 | Self::Brackets | Self::BareIpv6 => "for example [2001:db8::1]:8458 or tcp6://[2001:db8::1]",
@@ -107,38 +107,40 @@ impl AddressError {
 }
 
 impl Address {
-    /// Where a daemon listens when the configuration does not say: every IPv4 address of the host.
+    /// The default listen address: every IPv4 address of the host.
     pub fn default_listen() -> Self {
         let all = Host::Ip(IpAddr::V4(Ipv4Addr::UNSPECIFIED));
         Self::plain("tcp4://0.0.0.0:8458".to_owned(), all, DEFAULT_PORT, Family::Tcp4)
     }
 
-    /// One of a kind that was found out otherwise.
+    /// Builds a single address from its fields, without parsing.
     pub(super) const fn plain(text: String, host: Host, port: u16, family: Family) -> Self {
         Self { text, host, port, family, also: Vec::new() }
     }
 
-    /// All addresses of the node in their order, this one first.
+    /// All addresses of the node in order, starting with this one.
     pub fn ways(&self) -> impl Iterator<Item = &Self> {
         core::iter::once(self).chain(&self.also)
     }
 
-    /// Reads one that stands alone.
+    /// Parses a single address (no `+`).
     pub(super) fn single(text: &str) -> Result<Self, AddressError> {
         Self::with_port(text, DEFAULT_PORT)
     }
 
-    /// A further address of the same node. Without a port it has that of the first: a node listens on one.
+    /// Parses a further address of the same node. Its port defaults to that of the first, because a node listens on one
+    /// port.
     pub(super) fn another(&self, text: &str) -> Result<Self, AddressError> {
         Self::with_port(text, self.port)
     }
 
-    /// As one word: what it is read from in a list of nodes.
+    /// All addresses of the node as one token, as written in a list of nodes.
     pub(super) fn word(&self) -> String {
         self.ways().map(|way| way.text.as_str()).collect::<Vec<_>>().join(BETWEEN)
     }
 
-    /// Where metrics are to be had: as any address, or a port alone (`9458`, `:9458`) of this host, to which nobody else has access.
+    /// Parses the `metrics` address: a literal address, `localhost`, or a port alone (`9458`, `:9458`), which means the
+    /// loopback address.
     pub(super) fn of_metrics(text: &str) -> Result<Self, AddressError> {
         let port = text.strip_prefix(':').unwrap_or(text);
         if !port.is_empty() && port.bytes().all(|byte| byte.is_ascii_digit()) {
@@ -148,7 +150,7 @@ impl Address {
         let address = Self::with_port(text, METRICS_PORT)?;
         match &address.host {
             Host::Ip(_) => Ok(address),
-            // Nothing is looked up for it.
+            // `localhost` needs no DNS lookup.
             Host::Name(name) if name == "localhost" => {
                 Ok(Self { host: Host::Ip(IpAddr::V4(Ipv4Addr::LOCALHOST)), ..address })
             }
@@ -156,12 +158,12 @@ impl Address {
         }
     }
 
-    /// Whether one of them leads to the same place as one of the other, however they are written.
+    /// Whether any address of this node has the same host and port as an address of `other`, however they are written.
     pub fn same_place(&self, other: &Self) -> bool {
         self.ways().any(|way| other.ways().any(|other| way.is_same_host(other) && way.port == other.port))
     }
 
-    /// The same for addresses that lead to the same place, as far as that can be seen without looking a name up.
+    /// A key that is equal for addresses with the same host and port. Names are not resolved.
     pub(crate) fn place(&self) -> String {
         match &self.host {
             Host::Ip(ip) => format!("{ip} {}", self.port),
@@ -169,7 +171,7 @@ impl Address {
         }
     }
 
-    /// Whether both lead to the same host, whatever further addresses they have, as far as that can be seen without looking a name up.
+    /// Whether both addresses have the same host. Ignores further addresses and does not resolve names.
     pub(super) fn is_same_host(&self, other: &Self) -> bool {
         match (&self.host, &other.host) {
             (Host::Ip(a), Host::Ip(b)) => a == b,
@@ -197,7 +199,7 @@ impl FromStr for Address {
 }
 
 impl Address {
-    /// Reads it; `default`: the port when there is none in it.
+    /// Parses a single address; `default` is the port to use if the text has none.
     fn with_port(text: &str, default: u16) -> Result<Self, AddressError> {
         let (family, rest) = match text.split_once("://") {
             None => (Family::Any, text),
@@ -217,7 +219,7 @@ impl Address {
     }
 }
 
-/// The host, and the text of the port if there is one.
+/// Splits an address into the host and the port text, if any.
 fn split_port(text: &str) -> Result<(Host, Option<&str>), AddressError> {
     if let Some(inner) = text.strip_prefix('[') {
         let (literal, after) = inner.split_once(']').ok_or(AddressError::Brackets)?;
@@ -251,7 +253,7 @@ fn parse_host(text: &str) -> Result<Host, AddressError> {
     if name.len() > MAX_HOST_LEN || !name.split('.').all(is_label) {
         return Err(AddressError::Host);
     }
-    // The resolver would read such a name as an address in one of its old notations.
+    // The resolver would read such a name as an IPv4 address in an obsolete notation.
     if name.rsplit('.').next().is_some_and(|last| last.bytes().all(|byte| byte.is_ascii_digit())) {
         return Err(AddressError::Ipv4);
     }
@@ -259,7 +261,7 @@ fn parse_host(text: &str) -> Result<Host, AddressError> {
 }
 
 fn parse_port(text: &str) -> Result<u16, AddressError> {
-    // Digits only: the standard library would take "+80" as well.
+    // Digits only: the standard library would also accept "+80".
     let digits = text.bytes().all(|byte| byte.is_ascii_digit());
     text.parse().ok().filter(|port| digits && *port != 0).ok_or(AddressError::Port)
 }

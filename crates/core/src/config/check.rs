@@ -1,5 +1,4 @@
-//! The tree of a file -> what is wrong with it on every node: names, things given twice, keys, counts. Decides nothing that depends
-//! on the node.
+//! Checks of the syntax tree that do not depend on the node: names, duplicates, keys and counts.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use core::ops::Range;
@@ -46,10 +45,10 @@ pub(super) fn check(file: &Section, problems: &mut Problems) {
     }
 }
 
-/// Remembers the name of a section; the line of an earlier one of the same name.
+/// Records a section's name. Returns the line of an earlier section with the same name, if any.
 fn note<'a>(lines: &mut BTreeMap<&'a str, usize>, section: &'a Section, problems: &Problems) -> Option<Line> {
     if let Some(first) = lines.get(section.name.as_str()) {
-        // A section without a name was reported by the parser.
+        // The parser has already reported a section without a name.
         return Some(problems.line(*first)).filter(|_| !section.name.is_empty());
     }
     lines.insert(&section.name, section.keyword.start);
@@ -77,7 +76,7 @@ fn check_nodes(around: &Section, place: Place, problems: &mut Problems) {
     }
 }
 
-/// The `node` and `witness` lines: names and addresses of their own.
+/// Checks that the `node` and `witness` lines have unique names and addresses.
 fn check_lines(file: &Section, problems: &mut Problems) {
     let mut names: BTreeMap<&str, usize> = BTreeMap::new();
     for (index, line) in file.lines.iter().enumerate() {
@@ -107,7 +106,7 @@ fn check_lines(file: &Section, problems: &mut Problems) {
     }
 }
 
-/// The nodes that a resource speaks of are those of the lines.
+/// Checks that every node named in a resource has a `node` or `witness` line.
 fn check_named(file: &Section, resource: &Section, problems: &mut Problems) {
     let find = |name: &str| file.lines.iter().find(|line| line.name == name);
     if !file.has_lines {
@@ -131,21 +130,22 @@ fn check_named(file: &Section, resource: &Section, problems: &mut Problems) {
     }
 }
 
-/// What means something only beside `node` lines.
+/// Reports settings that are only valid together with `node` lines.
 fn check_without_lines(section: &Section, problems: &mut Problems) {
     for setting in [Name::Nodes, Name::Failback].into_iter().filter_map(|name| section.setting(name)) {
         problems.report(setting.span.clone(), &Problem::WithoutLines(setting.parameter.word));
     }
 }
 
-/// A section may have the full name where the line has the short one, and the other way round.
+/// Whether a `node` or `witness` line matches `name`. Either side may use the full name while the other uses the short
+/// one.
 fn is_named(file: &Section, name: &str) -> bool {
     let is_same = |line: &str| line == name || line == short_name(name) || short_name(line) == name;
     file.lines.iter().any(|line| is_same(&line.name))
 }
 
 fn report_stranger(file: &Section, name: &str, span: &Range<usize>, problems: &mut Problems) {
-    // A faulty line, or a section without a name, was told.
+    // A faulty line or a section without a name has already been reported.
     if !file.damaged && !name.is_empty() {
         problems.report(span.clone(), &Problem::NotInLines { name, nodes: names_of(file) });
     }

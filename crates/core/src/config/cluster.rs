@@ -1,5 +1,5 @@
-//! What follows from `node` and `witness` lines: who is in the cluster, and for each node of a resource whom it calls, who may call, what it
-//! is at the start, and who goes before it. Decides nothing where an `on` section says it.
+//! Derives settings from `node` and `witness` lines: the cluster's nodes and, for each node of a resource, its remotes,
+//! friends, initial role and priority. Settings in an `on` section override these.
 
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -13,30 +13,30 @@ use super::value::{NodeLine, Value};
 use super::{DEFAULT_PRIORITY, NodeName};
 use crate::types::Role;
 
-/// The priority of the first node, and the distance to that of the next: there is room between two of them.
+/// The priority of the first node, and the gap to the next. The gap leaves room for priorities in between.
 const PRIORITY_STEP: usize = 10;
 
-/// The lines of a file that has some.
+/// The `node` and `witness` lines of a file, seen from one node.
 #[derive(Clone, Copy)]
 pub(super) struct Cluster<'a> {
     lines: &'a [NodeLine],
     me: &'a NodeLine,
 }
 
-/// What follows for one node of one resource.
+/// The derived settings of one resource on one node.
 #[derive(Debug)]
 pub(super) struct Part {
     pub(super) remotes: Vec<Address>,
     pub(super) friends: Vec<Address>,
     pub(super) priority: i32,
-    /// It votes, and never runs the resource.
+    /// The node votes, but never runs the resource.
     pub(super) watches: bool,
-    /// It is the first that is to run it.
+    /// The node is the preferred one to run the resource.
     pub(super) is_first: bool,
 }
 
 impl<'a> Cluster<'a> {
-    /// `None`: no line names this node.
+    /// Returns `None` if no line names this node.
     pub(super) fn of(file: &'a Section, node: &NodeName) -> Option<Self> {
         let find = |name: &str| file.lines.iter().find(|line| line.name == name);
         let me = find(node.as_str()).or_else(|| find(short_name(node.as_str())))?;
@@ -48,7 +48,7 @@ impl<'a> Cluster<'a> {
         self.lines.iter().map(|line| line.name.as_str())
     }
 
-    /// Where the others call this node.
+    /// The address at which the other nodes connect to this node.
     pub(super) const fn address(self) -> &'a Address {
         &self.me.address
     }
@@ -59,13 +59,14 @@ impl<'a> Cluster<'a> {
         others.map(|line| (&line.address, line.name.as_str()))
     }
 
-    /// Where this node listens, unless it is told otherwise: at all addresses of the kinds that the others call. `has_key`: callers are
-    /// known by that.
+    /// The default listen address: the wildcard address of the IP versions that peers use. `has_key`: peers are
+    /// authenticated by a key.
     pub(super) fn listen(self, has_key: bool) -> Address {
         let port = self.me.address.port;
-        // At [::] it hears both.
+        // A socket on [::] accepts both IP versions.
         let is_v6 = |way: &Address| way.family == Family::Tcp6 || matches!(way.host, Host::Ip(IpAddr::V6(_)));
-        // What a name stands for may change at any time. But who would call by IPv6 instead may do so from an address that nobody knows.
+        // A name may resolve to either IP version at any time. Accept IPv6 only with a key, because such a peer may
+        // connect from an address that is not listed.
         let is_open = |way: &Address| has_key && way.family == Family::Any && matches!(way.host, Host::Name(_));
         let (scheme, all, ip, family) = match (self.me.address.ways().any(is_v6), self.me.address.ways().any(is_open)) {
             (true, _) => ("tcp6", "[::]", Ipv6Addr::UNSPECIFIED.into(), Family::Tcp6),
@@ -75,7 +76,7 @@ impl<'a> Cluster<'a> {
         Address::plain(alloc::format!("{scheme}://{all}:{port}"), Host::Ip(ip), port, family)
     }
 
-    /// What follows for this node in a resource.
+    /// Derives this node's settings for a resource.
     pub(super) fn part(self, resource: &Section) -> Part {
         let runners = runners(self.lines, resource);
         let runs = |line: &NodeLine| runners.iter().any(|runner| runner.name == line.name);
@@ -94,12 +95,12 @@ impl<'a> Cluster<'a> {
     }
 }
 
-/// The priority of the node that comes after so many others.
+/// The priority of the node at position `rank` (from 0).
 pub(super) fn priority_of(rank: usize) -> i32 {
     i32::try_from((rank + 1) * PRIORITY_STEP).unwrap_or(i32::MAX)
 }
 
-/// Who may run a resource, the preferred first: those that its `nodes` names, or else every `node` of the file.
+/// The nodes that may run a resource, most preferred first: those in its `nodes`, or else every `node` of the file.
 fn runners<'a>(lines: &'a [NodeLine], resource: &Section) -> Vec<&'a NodeLine> {
     let nodes = || lines.iter().filter(|line| !line.is_witness);
     match resource.setting(Name::Nodes).and_then(|setting| setting.value.as_ref()) {
@@ -113,7 +114,8 @@ fn runners<'a>(lines: &'a [NodeLine], resource: &Section) -> Vec<&'a NodeLine> {
 }
 
 impl Part {
-    /// The role at the start. `own`: of an `on` section, `set`: of wherever it may stand. A witness runs nothing, whatever is said for all.
+    /// The initial role. `own` is the role set in an `on` section, `set` the role set at any level. A witness ignores
+    /// roles set for all nodes.
     pub(super) fn role(&self, own: Option<Role>, set: Option<Role>, failback: bool) -> Role {
         let follows = match (self.watches, failback && self.is_first) {
             (true, _) => return own.unwrap_or(Role::Watchdog),
@@ -123,7 +125,7 @@ impl Part {
         set.unwrap_or(follows)
     }
 
-    /// Where calls may come from besides the remotes: what is said for all is added to what follows.
+    /// The derived friends, plus the friends configured for all nodes.
     pub(super) fn friends(&self, more: Vec<Address>) -> Vec<Address> {
         let mut friends = self.friends.clone();
         friends.extend(more.into_iter().filter(|friend| !self.friends.contains(friend)));
@@ -131,12 +133,12 @@ impl Part {
     }
 }
 
-/// How many nodes only watch a resource.
+/// The number of nodes that are witnesses for a resource.
 pub(super) fn watchers(file: &Section, resource: &Section) -> u32 {
     u32::try_from(file.lines.len().saturating_sub(runners(&file.lines, resource).len())).unwrap_or(u32::MAX)
 }
 
-/// The names of lines, to be listed in a hint.
+/// The names in the `node` and `witness` lines.
 pub(super) fn names_of(file: &Section) -> Vec<&str> {
     file.lines.iter().map(|line| line.name.as_str()).collect()
 }

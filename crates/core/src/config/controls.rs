@@ -1,5 +1,5 @@
-//! Where the daemon of a node may be asked, and where it keeps its state, as far as a configuration with errors can be understood: it may run since
-//! before they were made. Decides nothing about them.
+//! Finds the control socket and the state directory in a configuration that may have errors. A daemon may have been
+//! running since before the errors were made. The errors are not reported here.
 
 use alloc::borrow::ToOwned as _;
 use alloc::string::String;
@@ -13,7 +13,8 @@ use super::syntax::{self, Section};
 use super::value::Value;
 use super::{Files, NodeName};
 
-/// The paths of all control sockets that the files name, each once: first that of this node. A brace that is missing may have moved the others.
+/// All control socket paths in the files, without duplicates, this node's first. The others are included because a
+/// missing brace may have moved a setting into the wrong section.
 pub fn controls(files: &Files, node: &NodeName) -> Vec<String> {
     let file = syntax::tree(files);
     let here = find_here(&file, Place::TopNode, node, &mut Problems::new("", &[]));
@@ -34,7 +35,7 @@ pub fn controls(files: &Files, node: &NodeName) -> Vec<String> {
     found
 }
 
-/// The state directory of this node; without a setting that can be understood, the one that is used where none is set.
+/// The state directory of this node, or the default if there is no valid setting.
 pub fn statedir(files: &Files, node: &NodeName) -> String {
     let file = syntax::tree(files);
     let here = find_here(&file, Place::TopNode, node, &mut Problems::new("", &[]));

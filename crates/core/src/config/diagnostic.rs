@@ -1,5 +1,5 @@
-//! What is told to the administrator: message, place, hint. Decides how a diagnostic looks and how many are kept.
-//! Never shows a secret: it is masked in the line that is quoted from the file.
+//! Collects and renders errors and warnings for the administrator: message, location and hint. Secrets are masked in
+//! the line that is quoted from the file.
 
 use alloc::borrow::ToOwned as _;
 use alloc::format;
@@ -16,21 +16,21 @@ use super::params;
 use super::problem::{Problem, Severity};
 use super::words::visible;
 
-/// How many errors, and how many warnings, are kept: after so many the file is the wrong one, and nobody reads on.
+/// Maximum number of errors kept, and of warnings. With more than that, it is probably the wrong file.
 pub const MAX_SHOWN: usize = 50;
 
 /// One message about a configuration file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Diagnostic {
-    /// How bad it is.
+    /// Error or warning.
     pub severity: Severity,
-    /// What it is about, in bytes of the text; 0..0 is the whole file.
+    /// The byte range that the message refers to; 0..0 means the whole file.
     pub span: Range<usize>,
-    /// What is wrong.
+    /// The description of the problem.
     pub message: String,
-    /// What to do about it.
+    /// A hint on how to fix the problem.
     pub hint: Option<String>,
-    /// Where secrets may stand in the text, in order.
+    /// The sorted ranges of the text that may contain secrets.
     secrets: Arc<[Range<usize>]>,
 }
 
@@ -41,7 +41,7 @@ impl Diagnostic {
         self.render_from(0, file_name, text)
     }
 
-    /// The same for a text that begins at byte `start` of all that was loaded.
+    /// Like `render`, for a file that begins at byte `start` of the joined text.
     pub(super) fn render_from(&self, start: usize, file_name: &str, text: &str) -> String {
         let level = match self.severity {
             Severity::Error => Level::ERROR,
@@ -66,7 +66,7 @@ impl Diagnostic {
         self.brief_from(0, file_name, text)
     }
 
-    /// The same for a text that begins at byte `start` of all that was loaded.
+    /// The one-line form, for a file that begins at byte `start` of the joined text.
     pub(super) fn brief_from(&self, start: usize, file_name: &str, text: &str) -> String {
         let before = text.get(..self.span.start.saturating_sub(start)).unwrap_or_default();
         let line = before.matches('\n').count() + 1;
@@ -75,7 +75,7 @@ impl Diagnostic {
         format!("{file_name}:{line}:{column}: {}{hint}", self.message)
     }
 
-    /// The number of the first line of the span, the line as it may be shown, and the span in it.
+    /// Returns the number of the span's first line, that line with secrets masked, and the span within it.
     fn quoted_line(&self, base: usize, text: &str) -> (usize, String, Range<usize>) {
         let before = text.get(..self.span.start.saturating_sub(base)).unwrap_or_default();
         let number = before.matches('\n').count() + 1;
@@ -109,7 +109,7 @@ fn visible_or_tab(character: char) -> char {
     if character == '\t' { character } else { visible(character) }
 }
 
-/// A message with nothing in it that stands in the file, but for what the language of the file consists of.
+/// Masks everything that a message quotes from the file, except keywords, braces and `#`.
 fn without_words(message: &str) -> String {
     let is_known = |word: &str| matches!(word, "{" | "}" | "#") || params::find(word).is_some();
     let parts = message.split('`').enumerate();
@@ -120,12 +120,12 @@ fn without_words(message: &str) -> String {
 /// Collects the problems of one configuration.
 #[derive(Clone)]
 pub(super) struct Problems {
-    /// Where each line begins but the first.
+    /// The start offset of each line except the first.
     line_starts: Vec<usize>,
-    /// Where each file begins, and its name.
+    /// The start offset and name of each file.
     files: Vec<(usize, String)>,
     text_len: usize,
-    /// Where secrets may stand, in order: each from some place to the end of its line.
+    /// The sorted ranges that may contain secrets. Each extends to the end of its line.
     hidden: Vec<Range<usize>>,
     found: Vec<Diagnostic>,
     errors: usize,
@@ -133,14 +133,14 @@ pub(super) struct Problems {
 }
 
 impl Problems {
-    /// `files`: where the text of each begins, and its name.
+    /// `files`: the start offset and name of each file.
     pub(super) fn new(text: &str, files: &[(usize, &str)]) -> Self {
         let line_starts = text.match_indices('\n').map(|(newline, _)| newline + 1).collect();
         let files = files.iter().map(|(start, name)| (*start, (*name).to_owned())).collect();
         Self { line_starts, text_len: text.len(), hidden: Vec::new(), files, found: Vec::new(), errors: 0, warnings: 0 }
     }
 
-    /// The line of a byte.
+    /// The line that contains byte `at`.
     pub(super) fn line(&self, at: usize) -> Line {
         let number = |at: usize| self.line_starts.partition_point(|start| *start <= at);
         let file = self.files.partition_point(|(start, _)| *start <= at).checked_sub(1);
@@ -149,13 +149,14 @@ impl Problems {
         Line { number: number(at) - before + 1, file: file.map(|(_, name)| name.clone()) }
     }
 
-    /// Where the line of a byte ends, without its newline.
+    /// The end of the line that contains byte `at`, without its newline.
     pub(super) fn line_end(&self, at: usize) -> usize {
         let before = self.line_starts.partition_point(|start| *start <= at);
         self.line_starts.get(before).map_or(self.text_len, |next| next - 1)
     }
 
-    /// From here to the end of the line nothing is ever shown. What is included is read before the rest of the file in which that stands.
+    /// Masks the text from `from` to the end of its line in all output. Calls may come out of order, because an
+    /// included file is parsed before the rest of the including file.
     pub(super) fn hide_line(&mut self, from: usize) {
         let end = self.line_end(from);
         let at = self.hidden.partition_point(|hidden| hidden.end < end);
@@ -166,7 +167,7 @@ impl Problems {
         }
     }
 
-    /// Whether a secret may stand in a part of the text.
+    /// Whether `span` may contain a secret.
     pub(super) fn is_hidden(&self, span: &Range<usize>) -> bool {
         let first = self.hidden.partition_point(|hidden| hidden.end <= span.start);
         self.hidden.get(first).is_some_and(|hidden| hidden.start < span.end)
@@ -176,7 +177,7 @@ impl Problems {
         self.errors > 0
     }
 
-    /// Keeps a problem. One that was reported already (a setting that many resources inherit) is not counted again.
+    /// Records a problem. Duplicates, such as a setting that many resources inherit, are counted once.
     pub(super) fn report(&mut self, span: Range<usize>, problem: &Problem<'_>) {
         let severity = problem.severity();
         let mut message = problem.to_string();
@@ -197,7 +198,7 @@ impl Problems {
         }
     }
 
-    /// All that was kept, in the order of the file, and how much was not.
+    /// Returns the diagnostics in file order, followed by the counts of those that were dropped.
     pub(super) fn finish(self) -> Vec<Diagnostic> {
         let mut found = self.found;
         found.sort_by_key(|diagnostic| (diagnostic.span.start, diagnostic.span.end));

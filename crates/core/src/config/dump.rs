@@ -1,6 +1,7 @@
-//! A configuration -> text that reads as the same configuration on the same node. Never shows a secret.
+//! Writes a configuration as text that loads as the same configuration on the same node. Secrets are masked.
 //!
-//! Nothing is left to inheritance: each parameter of a resource is written out, as far outside in it as it may stand.
+//! Nothing is inherited: each parameter of a resource is written out, at the outermost level of the resource where it
+//! is allowed.
 
 use alloc::borrow::ToOwned as _;
 use alloc::format;
@@ -56,7 +57,7 @@ const fn is_stop_default(resource: &Resource, name: Name) -> bool {
     }
 }
 
-/// Shows those defaults as comments.
+/// Writes the default stop limits of parts as comments.
 fn write_stop_defaults(text: &mut String, resource: &Resource) {
     let defaults = resource.stop_defaults;
     if !defaults.is_unused() {
@@ -68,7 +69,7 @@ fn write_stop_defaults(text: &mut String, resource: &Resource) {
     }
 }
 
-/// Writes a line for each parameter of some that has a value.
+/// Writes a line for each chosen parameter that has a value.
 fn write_parameters(
     text: &mut String,
     indent: &str,
@@ -106,7 +107,7 @@ pub(super) fn value(resource: &Resource, name: Name) -> Option<String> {
     Some(match name {
         Name::Exec => match &resource.exec {
             Program::Script(path) => quote(path).into_owned(),
-            // Written in their order.
+            // Parts are written separately, in their order.
             Program::Parts(_) => return None,
         },
         Name::Address | Name::Filesystem | Name::Unit | Name::Ocf | Name::Process => return None,
@@ -137,7 +138,7 @@ pub(super) fn value(resource: &Resource, name: Name) -> Option<String> {
         Name::InheritLocale => if resource.inherit_locale { "on" } else { "off" }.to_owned(),
         Name::OnStopFailure => resource.on_stop_failure.as_str().to_owned(),
         Name::Key => format!("{{ algorithm {} secret \"{MASK}\" }}", resource.key.as_ref()?.algorithm),
-        // Of the whole daemon, inside of a key, or written as sections.
+        // These are daemon-wide, inside a key, or written as sections.
         Name::Control | Name::Listen | Name::Statedir | Name::Realtime => return None,
         Name::HardwareWatchdog | Name::MaxHooks | Name::History | Name::Metrics => return None,
         Name::Algorithm | Name::Secret | Name::On | Name::Resource => return None,
@@ -145,7 +146,7 @@ pub(super) fn value(resource: &Resource, name: Name) -> Option<String> {
     })
 }
 
-/// Addresses as a list; `None` for none.
+/// Formats addresses as a list; `None` if there are none.
 fn list(addresses: &[Address]) -> Option<String> {
     let words: Vec<_> = addresses.iter().map(|address| quote(&address.word()).into_owned()).collect();
     (!words.is_empty()).then(|| words.join(" "))

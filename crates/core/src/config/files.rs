@@ -1,5 +1,5 @@
-//! The files of a configuration: the one that is named, and those that it includes. Decides which files are wanted, and where in them something
-//! stands. Never opens one: whoever reads them is asked for one path after the other.
+//! The files of a configuration: the main file and those it includes. Finds the `include` statements and maps offsets
+//! back to files. Never opens a file: the caller reads each requested path.
 
 use alloc::borrow::ToOwned as _;
 use alloc::collections::{BTreeMap, VecDeque};
@@ -18,16 +18,16 @@ use super::limits::{MAX_FILE_LEN, MAX_FILES};
 #[derive(Debug)]
 pub struct Files {
     parts: Vec<Part>,
-    /// What came of each `include`: the numbers of its files, or why there are none.
+    /// The result of each `include`: the indexes of its files, or an error message.
     answers: BTreeMap<At, Result<Vec<usize>, String>>,
     /// Why an `include` leaves out files that it seems to name.
     skipped: Vec<(At, String)>,
     unanswered: VecDeque<Include>,
-    /// Of all texts, in bytes.
+    /// The total length of all texts, in bytes.
     length: usize,
 }
 
-/// The number of a file, and a place in it.
+/// A file index and a byte offset in that file.
 type At = (usize, usize);
 
 struct Part {
@@ -36,24 +36,24 @@ struct Part {
 }
 
 impl core::fmt::Debug for Part {
-    /// The text may hold secrets.
+    /// Omits the text, which may hold secrets.
     fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
         f.write_str(&self.name)
     }
 }
 
-/// An `include` that waits for its files.
+/// An `include` statement whose files have not been read yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Include {
-    /// The path as it is written. A relative one is meant from the directory of `by`, and `*` stands for any part of a name.
+    /// The path as written. A relative path starts at the directory of `by`, and `*` matches any part of a name.
     pub path: String,
-    /// The name of the file in which it stands.
+    /// The name of the file that contains the statement.
     pub by: String,
     at: At,
 }
 
 impl Files {
-    /// Those of a configuration that begins with this text.
+    /// Starts a configuration with its main file.
     pub fn new(name: &str, text: Zeroizing<String>) -> Self {
         let mut files = Self {
             parts: Vec::new(),
@@ -66,17 +66,17 @@ impl Files {
         files
     }
 
-    /// The next `include` that is to be answered, with [`found`](Self::found) or [`failed`](Self::failed).
+    /// The next `include` to resolve. Report the result with [`found`](Self::found) or [`failed`](Self::failed).
     pub fn next_include(&mut self) -> Option<Include> {
         self.unanswered.pop_front()
     }
 
-    /// Whether a file is among them already.
+    /// Whether a file with this name has already been added.
     pub fn has(&self, name: &str) -> bool {
         self.parts.iter().any(|part| part.name == name)
     }
 
-    /// The files of an `include`, in their order.
+    /// Adds the files of an `include`, in order.
     pub fn found(&mut self, include: &Include, files: impl IntoIterator<Item = (String, Zeroizing<String>)>) {
         let mut numbers = Vec::new();
         for (name, text) in files {
@@ -89,7 +89,7 @@ impl Files {
         self.answers.insert(include.at, Ok(numbers));
     }
 
-    /// An `include` that comes to nothing, and why.
+    /// Records that an `include` failed, and why.
     pub fn failed(&mut self, include: &Include, why: String) {
         self.answers.insert(include.at, Err(why));
     }
@@ -102,7 +102,7 @@ impl Files {
     fn add(&mut self, name: String, text: Zeroizing<String>) {
         let number = self.parts.len();
         self.length = self.length.saturating_add(text.len());
-        // What is refused as too long is not read on.
+        // A configuration that is too long will be rejected, so its includes are not followed.
         if self.length <= MAX_FILE_LEN {
             let found = includes(&text).into_iter();
             self.unanswered.extend(found.map(|(at, path)| Include { path, by: name.clone(), at: (number, at) }));
@@ -115,9 +115,9 @@ impl Files {
         self.length
     }
 
-    /// All texts in one, with a newline between two of them: what is said of a configuration counts its bytes in that.
+    /// Joins all texts with a newline between them. All spans are byte offsets into the joined text.
     pub(super) fn join(&self) -> Joined {
-        // All of its room at once: a secret leaves no copies behind by growing.
+        // Allocate the full capacity at once: reallocation would leave copies of secrets in memory.
         let mut text = Zeroizing::new(String::with_capacity(self.length + self.parts.len()));
         let mut places = Vec::with_capacity(self.parts.len());
         for part in &self.parts {
@@ -140,7 +140,7 @@ impl Files {
         Joined { text, first: place(0), includes: answers.collect(), skipped }
     }
 
-    /// The name of each file, and where its text begins among all.
+    /// The start offset of each file in the joined text, and its name.
     pub(super) fn starts(&self) -> Vec<(usize, &str)> {
         let mut start = 0;
         let mut starts = Vec::with_capacity(self.parts.len());
@@ -151,7 +151,7 @@ impl Files {
         starts
     }
 
-    /// A message with its place, the line that it is about, and the hint: see [`Diagnostic::render`].
+    /// Renders a message with its location, source line and hint: see [`Diagnostic::render`].
     pub fn render(&self, diagnostic: &Diagnostic) -> String {
         let (start, name, text) = self.part_at(diagnostic.span.start);
         diagnostic.render_from(start, name, text)
@@ -163,7 +163,7 @@ impl Files {
         diagnostic.brief_from(start, name, text)
     }
 
-    /// The file of a byte among all: where its text begins, its name, and its text.
+    /// The file that contains byte `at` of the joined text: its start offset, name and text.
     fn part_at(&self, at: usize) -> (usize, &str, &str) {
         let starts = self.starts();
         let number = starts.partition_point(|(start, _)| *start <= at).saturating_sub(1);
@@ -172,18 +172,18 @@ impl Files {
     }
 }
 
-/// The texts of all files in one.
+/// The texts of all files, joined into one.
 pub(super) struct Joined {
     pub(super) text: Zeroizing<String>,
-    /// Where the file stands that was named.
+    /// The range of the main file.
     pub(super) first: Range<usize>,
-    /// By the place of each `include`: where its files stand, or why there are none.
+    /// For the offset of each `include`: the ranges of its files, or an error message.
     pub(super) includes: BTreeMap<usize, Result<Vec<Range<usize>>, String>>,
-    /// By the place of each `include`: why it leaves out files.
+    /// For the offset of each `include`: warnings about files that it leaves out.
     pub(super) skipped: BTreeMap<usize, Vec<String>>,
 }
 
-/// What a text includes: the place of each `include`, and its path. The parser finds the same ones, and tells what is wrong with others.
+/// The offset and path of each `include` in a text. The parser finds the same statements and reports malformed ones.
 fn includes(text: &str) -> Vec<(usize, String)> {
     let mut found = Vec::new();
     let mut depth = 0_usize;

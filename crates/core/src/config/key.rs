@@ -10,25 +10,26 @@ use zeroize::Zeroizing;
 
 pub use crate::wire::signature::{Algorithm, NotAnAlgorithm};
 
-/// What signs the first message of a connection of protocol 0.
+/// The shared key. In protocol 0 it signs the first message of a connection.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Key {
     /// The hash function.
     pub algorithm: Algorithm,
-    /// What only the nodes of the cluster know.
+    /// The secret that all nodes of the cluster share.
     pub secret: Secret,
-    /// The secret before it, as long as another node may have nothing else. It is never in a file; protocol 0 does without.
+    /// The previous secret, kept while another node may not have the new one yet. It never comes from the
+    /// configuration, and protocol 0 does not use it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub former: Option<Secret>,
 }
 
 impl Key {
-    /// The key of a file.
+    /// Creates a key as configured, without a previous secret.
     pub const fn new(algorithm: Algorithm, secret: Secret) -> Self {
         Self { algorithm, secret, former: None }
     }
 
-    /// Whether it stands for the same in a file: secrets of before do not count.
+    /// Whether both keys have the same configured algorithm and secret. Previous secrets are ignored.
     pub fn is_same(one: Option<&Self>, other: Option<&Self>) -> bool {
         one.map(Self::in_file) == other.map(Self::in_file)
     }
@@ -37,20 +38,20 @@ impl Key {
         (self.algorithm, &self.secret)
     }
 
-    /// All secrets that are good, that of the file first.
+    /// All accepted secrets, the configured one first.
     pub fn secrets(&self) -> impl Iterator<Item = &Secret> {
         core::iter::once(&self.secret).chain(&self.former)
     }
 }
 
-/// Which secret a node that has called has in its file, as the connection has shown.
+/// Which secret a connecting peer has configured, as shown by its connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Theirs {
-    /// That of the file here, or none is needed.
+    /// The same secret as this node, or no secret is needed.
     Same,
-    /// The one that was here before.
+    /// This node's previous secret.
     Former,
-    /// One that this node has not: both still have the one before.
+    /// A secret that this node does not have. Both nodes still share the previous one.
     Unknown,
 }
 
@@ -65,7 +66,7 @@ impl Secret {
         Self(Arc::new(text))
     }
 
-    /// The secret itself, to compute a signature and for nothing else.
+    /// The raw secret. Use it only to compute signatures.
     pub fn as_bytes(&self) -> &[u8] {
         self.0.as_bytes()
     }

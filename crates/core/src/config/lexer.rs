@@ -1,5 +1,5 @@
-//! Text -> tokens with spans. Decides where a token begins and ends and whether its characters are allowed.
-//! Never reports anything: a faulty token carries its fault, for the parser to tell.
+//! Splits text into tokens with spans and checks their characters. Reports nothing itself: an invalid token carries its
+//! error, and the parser reports it.
 
 use alloc::borrow::Cow;
 use alloc::string::String;
@@ -18,7 +18,7 @@ pub(super) struct Token {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Lexeme {
-    /// Bare characters.
+    /// An unquoted word.
     Word,
     /// A string in quotes.
     Quoted,
@@ -26,7 +26,7 @@ pub(super) enum Lexeme {
     Open,
     /// `}`
     Close,
-    /// A word or a string that cannot be used, and the place of its fault.
+    /// An invalid word or string, with the error and its span.
     Faulty(Fault, Range<usize>),
 }
 
@@ -36,32 +36,32 @@ pub(super) enum Fault {
     Character(char),
     /// A string without its closing quote.
     Unterminated,
-    /// A backslash before something else than a quote or a backslash.
+    /// A backslash followed by something other than a quote or a backslash.
     Escape,
     /// A control character in a string.
     Control(char),
-    /// Bytes that are no text.
+    /// Bytes that are not valid UTF-8.
     NotText,
 }
 
-/// Whether a character may stand in a word without quotes.
+/// Whether a character is allowed in an unquoted word.
 pub(super) const fn is_bare(character: char) -> bool {
     character.is_ascii_alphanumeric() || matches!(character, '.' | '-' | '_' | '/' | ':' | '[' | ']')
 }
 
-/// Whether a character may stand in a value that ends with the line, without quotes: a path that can name several files, or what is handed on to a
-/// program.
+/// Whether a character is allowed unquoted in a value that extends to the end of the line: a path with wildcards, or an
+/// argument for a program.
 const fn is_bare_in_line(character: char) -> bool {
     is_bare(character) || matches!(character, '*' | '=' | ',' | '@' | '+' | '%' | '~')
 }
 
 impl Token {
-    /// Whether it is no brace.
+    /// Whether the token is anything but a brace.
     pub(super) const fn is_word(&self) -> bool {
         !matches!(self.kind, Lexeme::Open | Lexeme::Close)
     }
 
-    /// What a word says that may have more characters than others, or a string; `None` when that cannot be used.
+    /// The token's text, allowing the extra characters of `is_bare_in_line`; `None` for a brace or an invalid token.
     pub(super) fn path<'t>(&self, source: &'t str) -> Option<Cow<'t, str>> {
         let raw = source.get(self.span.clone()).unwrap_or_default();
         match self.kind {
@@ -71,7 +71,7 @@ impl Token {
         }
     }
 
-    /// What a word or a string says.
+    /// The text of a word, or of a string without its quotes and escapes.
     pub(super) fn text<'t>(&self, source: &'t str) -> Cow<'t, str> {
         let raw = source.get(self.span.clone()).unwrap_or_default();
         if self.kind != Lexeme::Quoted {
@@ -81,7 +81,7 @@ impl Token {
         if !inner.contains('\\') {
             return Cow::Borrowed(inner);
         }
-        // Its full capacity at once: a secret leaves no copies behind by growing.
+        // Allocate the full capacity at once: reallocation would leave copies of a secret in memory.
         let mut text = String::with_capacity(inner.len());
         let mut characters = inner.chars();
         while let Some(character) = characters.next() {
@@ -103,7 +103,7 @@ impl<'t> Lexer<'t> {
         Self { text, at: 0, line_is_fresh: true }
     }
 
-    /// Of a part of a text alone; spans are those in the whole.
+    /// A lexer for one range of a text. Spans are offsets into the whole text.
     pub(super) fn part(text: &'t str, part: Range<usize>) -> Self {
         Self { text: text.get(..part.end).unwrap_or_default(), at: part.start, line_is_fresh: true }
     }
@@ -128,7 +128,7 @@ impl<'t> Lexer<'t> {
         }
     }
 
-    /// From a character that begins neither brace nor string up to the next blank, brace, quote or comment.
+    /// Reads an unquoted word, up to the next blank, brace, quote or comment.
     fn word(&mut self) -> Lexeme {
         let rest = self.rest();
         let ends = |c: char| c.is_ascii_whitespace() || matches!(c, '{' | '}' | '"' | '#');
@@ -145,8 +145,8 @@ impl<'t> Lexer<'t> {
         }
     }
 
-    /// From a quote to its fellow, or to the end of the line when that is missing. The first fault counts, a missing
-    /// quote more than any other.
+    /// Reads a string up to its closing quote, or to the end of the line if that is missing. Reports a missing quote if
+    /// there is one, otherwise the first error.
     fn quoted(&mut self) -> Lexeme {
         let start = self.at;
         let mut fault = None;

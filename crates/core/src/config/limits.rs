@@ -1,4 +1,4 @@
-//! The defaults of the configuration, and its limits with their reasons. Decides nothing else.
+//! The defaults and limits of the configuration, with the reasons for them.
 
 use super::{Algorithm, StopFailure};
 use crate::time::Duration;
@@ -8,96 +8,100 @@ use crate::types::Role;
 pub const DEFAULT_CONTROL: &str = "/var/run/hastmonctl";
 /// How long a peer may take to answer.
 pub const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
-/// How many starts in vain end in giving up.
+/// Number of failed starts after which a node gives up.
 pub const DEFAULT_ATTEMPTS: u32 = 5;
 /// The time between two heartbeats.
 pub const DEFAULT_HEARTBEAT_INTERVAL: Duration = Duration::from_secs(10);
-/// The same in a file with `node` lines.
+/// The default heartbeat interval in a file with `node` lines.
 pub const SHORT_HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
-/// The algorithm of a `secret` that stands outside of a `key`. It matters among originals alone.
+/// The algorithm for a `secret` outside of a `key`. It only matters with legacy nodes.
 pub const DEFAULT_ALGORITHM: Algorithm = Algorithm::Sha256;
-/// How many complaints a secondary bears.
+/// Number of complaints that a secondary tolerates.
 pub const DEFAULT_COMPLAINT_COUNT: u32 = 3;
-/// How long a complaint counts.
+/// How long a complaint stays valid.
 pub const DEFAULT_COMPLAINT_INTERVAL: Duration = Duration::from_secs(60);
-/// The priority; of two primaries the one with the lower number stays.
+/// The default priority. If two nodes are primary, the one with the lower number stays primary.
 pub const DEFAULT_PRIORITY: i32 = 100;
-/// How many resources may be on their way to run on a node at once. A `start` is mostly one busy process and a disk: this many keep the cores
-/// of a common server busy, and leave it the time to renew the leases of what runs. 1,000 resources that start in 1 s each run after about 1 min.
+/// How many resources may be starting on a node at once. A `start` is mostly one busy process plus disk I/O. This many
+/// keep the cores of a typical server busy and leave time to renew leases. 1,000 resources that take 1 s each start in
+/// about 1 min.
 pub const DEFAULT_MAX_HOOKS: u32 = 16;
-/// The weight: those of a higher one are started first.
+/// The default weight. Resources with a higher weight start first.
 pub const DEFAULT_WEIGHT: i32 = 0;
-/// The role at the start of the daemon.
+/// The role taken when the daemon starts.
 pub const DEFAULT_ROLE_ON_START: Role = Role::Init;
 /// The time limit of the `start` hook.
 pub const DEFAULT_START_TIMEOUT: Duration = Duration::from_secs(60);
-/// The time limit of the `stop` hook where `kill` is known: most databases end in half of that.
+/// The time limit of the `stop` hook when `kill` is supported. Most databases stop in half this time.
 pub(super) const CLEAN_STOP_TIMEOUT: Duration = Duration::from_secs(60);
-/// Parts that can be ended at once have this part of a heartbeat for it, unless it is set,
+/// For parts that can be killed at once, the default `kill_timeout` is the heartbeat interval divided by this.
 pub(super) const KILL_PARTS: u32 = 3;
-/// and not less than this: a unit of systemd takes a tenth of a second, and more on a busy host.
+/// The lower bound of the default `kill_timeout`. A systemd unit takes 0.1 s, and more on a busy host.
 pub(super) const LEAST_KILL_TIMEOUT: Duration = Duration::from_millis(300);
 /// The time limit of the `status` hook.
 pub const DEFAULT_STATUS_TIMEOUT: Duration = Duration::from_secs(10);
 /// The time limit of each of the other hooks.
 pub const DEFAULT_HOOK_TIMEOUT: Duration = Duration::from_secs(30);
-/// The time limit of the `fence` script: a power switch may take its time.
+/// The time limit of the `fence` script. A power switch may be slow.
 pub const DEFAULT_FENCE_TIMEOUT: Duration = Duration::from_secs(60);
-/// How much sooner than the other one the node has that one turned off that goes first: what a power switch takes.
+/// The head start of the node that fences first: the time that a power switch needs.
 pub const DEFAULT_FENCE_DELAY: Duration = Duration::from_secs(5);
-/// What follows a `stop` that failed.
+/// The action after a failed `stop`.
 pub const DEFAULT_ON_STOP_FAILURE: StopFailure = StopFailure::Log;
-/// The directory of what must outlive the daemon.
+/// The directory for state that must survive a restart of the daemon.
 pub const DEFAULT_STATEDIR: &str = if cfg!(target_os = "freebsd") { "/var/db/hastmon" } else { "/var/lib/hastmon" };
-/// How much the history of events may take on the disk. An event takes 300 to 400 bytes, a failover some tens of events: this holds about
-/// 45,000, months of a cluster that is well, and the first hours of one that flaps.
+/// Disk space limit of the event history. An event takes 300 to 400 bytes and a failover a few dozen events. This holds
+/// about 45,000 events: months of a healthy cluster, or hours of a flapping one.
 pub const DEFAULT_HISTORY_BYTES: u64 = 16 << 20;
 
-/// The smallest history that is one: a few failovers.
+/// The smallest useful history: a few failovers.
 pub const MIN_HISTORY_BYTES: u64 = 64 << 10;
-/// Tens of millions of events; more is a slip of the unit.
+/// Enough for tens of millions of events. A larger value probably has the wrong unit.
 pub const MAX_HISTORY_BYTES: u64 = 16 << 30;
-/// The longest file, in bytes: the dump of 10,000 resources fits, and what is longer is some other file.
+/// The maximum configuration size, in bytes. The dump of 10,000 resources fits; anything longer is probably the wrong
+/// file.
 pub const MAX_FILE_LEN: usize = 8 << 20;
-/// The most files of one configuration: a file for each resource, and some.
+/// The maximum number of files in a configuration: one for each resource, plus some spare.
 pub const MAX_FILES: usize = 10_100;
-/// The most parts of one resource: a service with all its addresses and file systems has ten.
+/// The maximum number of parts of a resource. A service with all its addresses and file systems has about ten.
 pub const MAX_PARTS: usize = 32;
-/// The longest name of an interface that Linux knows, in bytes.
+/// The longest interface name on Linux, in bytes.
 pub(super) const MAX_INTERFACE_LEN: usize = 15;
-/// The longest name of a unit that systemd knows, in bytes.
+/// The longest systemd unit name, in bytes.
 pub(super) const MAX_UNIT_LEN: usize = 255;
-/// Each resource may cost a process: more do not fit on one machine.
+/// The maximum number of resources. Each may need a process, and more would not fit on one machine.
 pub const MAX_RESOURCES: usize = 10_000;
-/// As many as there may be resources: none waits for its turn.
+/// The upper limit of `max_hooks`. It equals the maximum number of resources, so that no start has to be queued.
 pub const MAX_MAX_HOOKS: u32 = 10_000;
-/// More than there are resources to put in order, on either side of 0.
+/// The largest absolute value of `weight`: more than enough to order all resources.
 pub const MAX_WEIGHT: i32 = 1_000_000;
-/// Each remote costs connections on every heartbeat.
+/// The maximum number of remotes. Each one adds network traffic on every heartbeat.
 pub const MAX_REMOTES: usize = 64;
-/// Addresses of one node: two networks, each with both versions of IP. Each costs a connection for each resource.
+/// The maximum number of addresses of one node: two networks, each with IPv4 and IPv6. Each address needs its own
+/// connection.
 pub const MAX_WAYS: usize = 4;
-/// A node and all its remotes.
+/// The maximum number of nodes: one node plus its remotes.
 pub const MAX_NODES: usize = MAX_REMOTES + 1;
-/// Each friend is looked up by name again and again, and compared with every caller.
+/// The maximum number of friends. Each is resolved periodically and compared with every client's address.
 pub const MAX_FRIENDS: usize = 256;
-/// The longest name, in bytes: the tables of nodes and resources stay readable, and it fits a string of protocol 0.
+/// The longest name, in bytes. It keeps tables of nodes and resources readable and fits a string of protocol 0.
 pub const MAX_NAME_LEN: usize = 255;
-/// The shortest length of time: what the daemon's timers resolve.
+/// The shortest duration: the resolution of the daemon's timers.
 pub const MIN_DURATION: Duration = Duration::from_millis(1);
-/// The shortest heartbeat_interval: each heartbeat runs `status`, and a process needs about this long to start and end.
+/// The shortest `heartbeat_interval`. Each heartbeat runs `status`, and a process needs about this long to start and
+/// exit.
 pub const MIN_HEARTBEAT_INTERVAL: Duration = Duration::from_millis(5);
-/// The shortest lease, in heartbeats: it is renewed at each of them, and one that is late must not end it.
+/// The shortest lease, in heartbeats. The lease is renewed at each heartbeat and must survive a late one.
 pub const MIN_LEASE_HEARTBEATS: u32 = 2;
-/// The longest length of time, 30 days: a longer one is a slip of the unit. In seconds it fits the int32 of protocol 0.
+/// The longest duration, 30 days. A longer one probably has the wrong unit. In seconds it fits the int32 of protocol 0.
 pub const MAX_DURATION: Duration = Duration::from_secs(30 * 24 * 3600);
-/// Enough to mean "for ever"; it fits the int32 of protocol 0.
+/// The upper limit of `attempts`: effectively unlimited, but it fits the int32 of protocol 0.
 pub const MAX_ATTEMPTS: u32 = 1_000_000;
-/// A secondary remembers the time of each complaint up to this count.
+/// The upper limit of `complaint_count`. A secondary stores the time of each complaint up to this count.
 pub const MAX_COMPLAINT_COUNT: u32 = 10_000;
 /// The longest path that every system can open, in bytes: PATH_MAX of FreeBSD without its NUL.
 pub(super) const MAX_PATH_LEN: usize = 1023;
 /// The longest path of a socket, in bytes: `sun_path` of FreeBSD without its NUL.
 pub(super) const MAX_SOCKET_PATH_LEN: usize = 103;
-/// The device of `hardware_watchdog on`: the first one that the kernel has found.
+/// The device for `hardware_watchdog on`: the first one that the kernel found.
 pub const HARDWARE_WATCHDOG: &str = "/dev/watchdog";

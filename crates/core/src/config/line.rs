@@ -1,11 +1,11 @@
-//! Where something stands, for a hint that speaks of it.
+//! A source location, for hints that refer to another line.
 
 use alloc::string::String;
 use core::fmt;
 
 use super::words::visible;
 
-/// A line that a hint speaks of.
+/// A line of the configuration that a hint refers to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Line {
     pub(super) number: usize,

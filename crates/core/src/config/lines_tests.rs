@@ -1,4 +1,4 @@
-//! `node` lines: what follows from them, how they go with `on` sections, and that any file has a short form that means the same.
+//! Tests for `node` lines: the derived settings, their interaction with `on` sections, and shortening a file.
 
 extern crate std;
 
@@ -32,7 +32,7 @@ fn texts(list: &[Address]) -> String {
     list.iter().map(|address| address.text.as_str()).collect::<Vec<_>>().join(" ")
 }
 
-/// Whom it calls, who may call, its priority and its role.
+/// The remotes, friends, priority and initial role of a resource.
 fn part(resource: &Resource) -> (String, String, i32, Role) {
     (texts(&resource.remotes), texts(&resource.friends), resource.priority, resource.role_on_start)
 }
@@ -86,7 +86,7 @@ fn a_resource_chooses_who_runs_it_and_the_others_vote() {
     assert_eq!(part(&only(text, "a")), ("192.0.2.3".into(), "192.0.2.2".into(), 20, Role::Secondary));
     assert_eq!(part(&only(text, "b")), ("192.0.2.3 192.0.2.1".into(), String::new(), 100, Role::Watchdog));
     assert_eq!(only(text, "b").nodes, ["a", "b", "c"]);
-    // On one line it means the same.
+    // `nodes` means the same when it follows another setting on the line.
     assert_eq!(only(&text.replace("\nnodes", " nodes"), "c").priority, 10);
 }
 
@@ -97,7 +97,7 @@ fn a_section_overrules_what_follows_from_the_lines() {
     assert_eq!(part(&only(&text, "a")), ("10.0.0.2".into(), "10.0.0.3".into(), 5, Role::Init));
     assert_eq!(part(&only(&text, "b")), ("192.0.2.1".into(), "192.0.2.3 192.0.2.9".into(), 20, Role::Primary));
     assert_eq!(only(&text, "w").role_on_start, Role::Init);
-    // What is said for all does not make a witness run anything.
+    // A role set for all nodes does not apply to a witness.
     let text = text.replace("on w { role_on_start init }", "");
     assert_eq!(only(&text, "w").role_on_start, Role::Watchdog);
 }
@@ -128,7 +128,7 @@ fn a_node_may_have_an_address_in_each_network() {
         list.iter().flat_map(words).collect::<Vec<_>>().join(" ")
     };
     let a = only(text, "a");
-    // It is one node, and shown by its first address.
+    // Both addresses are one node, displayed by the first.
     assert_eq!(
         (texts(&a.remotes), ways(&a.remotes)),
         ("b.example.org".into(), "b.example.org:8458 [2001:db8::2]:8458".into())
@@ -138,7 +138,7 @@ fn a_node_may_have_an_address_in_each_network() {
     for (name, listen) in [("a", "tcp4://0.0.0.0:7"), ("b", "tcp6://[::]:8458")] {
         let config = config_of(text, name);
         assert_eq!(config.listen.text, listen);
-        // What is shown of it means the same.
+        // The dump loads with the same remotes.
         let again = config_of(&config.dump().replace("********", "x"), name);
         assert_eq!(again.resources[0].remotes, config.resources[0].remotes);
     }
@@ -178,12 +178,12 @@ fn hosts_of_old_files_may_be_called_like_a_new_word() {
     assert_eq!(texts(&config.friends), "node witness include nodeA nodes failback");
     assert_eq!(texts(&config.resources[0].remotes), "node nodes include witness x");
     assert_eq!(config_of("listen node\nresource node { exec /x on a { remote b } }", "a").listen.text, "node");
-    // A line with a value, where it may stand, is one of today.
+    // A contextual keyword that begins a line, has a value and is allowed there is a parameter.
     let text = format!("friends x\n{THREE}{WEB}");
     assert_eq!(texts(&config_of(&text, "a").friends), "x");
 }
 
-/// The file in few words. It must mean the same on all of its nodes, which is compared by what each of them shows.
+/// Shortens a file and checks, by comparing dumps, that it means the same on all of its nodes.
 #[track_caller]
 fn shortened(text: &str, names: &[&str]) -> String {
     let files = Files::new("f", Zeroizing::new(text.to_string()));
@@ -242,7 +242,7 @@ fn what_many_say_is_said_once() {
         )
     };
     let text = [resource("r", ""), resource("s", "attempts 9"), resource("t", "stop_timeout 1")].concat();
-    // The second of two values counts, with a warning.
+    // A duplicate setting would cause a warning.
     let text = text.replace("attempts 7 attempts 9", "attempts 9");
     let short = shortened(&text, &["a", "b"]);
     assert_eq!(short.matches("heartbeat_interval").count(), 1, "{short}");

@@ -1,28 +1,28 @@
-//! The configuration file: one text for all nodes of a cluster, read for one of them.
+//! The configuration file: one text for all nodes of a cluster, resolved for one of them.
 //!
-//! The way of a text, one file each:
+//! The stages, one module each:
 //!
-//! - `text`: the bytes of a file -> text;
-//! - `files`: the file that is named and what it includes -> one text;
+//! - `text`: file bytes -> text;
+//! - `files`: the main file and its includes -> one text;
 //! - `lexer`: text -> tokens with spans;
-//! - `syntax`: tokens -> a tree of sections and settings; each `value` is checked on the way, `address` and `key` among them;
-//! - `program`: what a resource is made of, or the script that runs it;
-//! - `mask`: the passwords in the words of a part;
-//! - `secret`: what stands behind a secret on its line;
+//! - `syntax`: tokens -> a tree of sections and settings; `value`, `address` and `key` validate the values;
+//! - `program`: the parts of a resource, or the script that runs it;
+//! - `mask`: finds passwords in the arguments of a part;
+//! - `secret`: classifies the text that follows a secret on its line;
 //! - `habits`: hints for syntax that comes from other formats;
-//! - `check`: what is wrong with the tree on every node;
-//! - `cluster`: `node` and `witness` lines -> what follows from them for this node;
-//! - `resolve`: the tree and the name of this node -> a [`Config`] in which nothing is missing (inheritance, defaults);
-//! - `stop_times`: the time limits of `stop` and `kill`, and their defaults;
-//! - `places`: where in the files stands what is looked for on a machine;
-//! - `controls`: where the daemon may be asked that runs since before the errors of a file;
-//! - `dump`: a [`Config`] -> text that reads as the same [`Config`];
+//! - `check`: checks of the tree that do not depend on the node;
+//! - `cluster`: `node` and `witness` lines -> derived settings for this node;
+//! - `resolve`: the tree and this node's name -> a complete [`Config`] (inheritance, defaults);
+//! - `stop_times`: the timeouts of `stop` and `kill`, and their defaults;
+//! - `places`: the file and line of each part and script;
+//! - `controls`: finds the control socket in a configuration that has errors;
+//! - `dump`: a [`Config`] -> text that loads as the same [`Config`];
 //! - `short`: any configuration -> the shortest text that means the same on all nodes.
 //!
-//! `params` is the one table of what can be set where; `limits` has the defaults and limits; `problem` has the words for
-//! everything that can be wrong, `diagnostic` collects and shows them.
+//! `params` is the table of parameters and where each is allowed; `limits` has the defaults and limits; `problem`
+//! defines all errors and warnings, and `diagnostic` collects and renders them.
 //!
-//! Decides all about the file. Never opens it, never asks the host for its name, never looks up an address.
+//! This module does no I/O: it never opens a file, reads the host name or resolves an address.
 
 mod address;
 mod check;
@@ -87,149 +87,153 @@ use crate::types::Role;
 use diagnostic::Problems;
 use problem::Problem;
 
-/// What one node knows from the configuration. It comes from [`load`] alone and is valid.
+/// The configuration of one node. Only [`load`] creates it, so it is valid.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Config {
     /// The name of this node.
     pub node: String,
     /// The path of the control socket.
     pub control: String,
-    /// Where the daemon listens.
+    /// The address on which the daemon listens.
     pub listen: Address,
-    /// The path of the directory of what must outlive the daemon.
+    /// The directory for state that must survive a restart of the daemon.
     pub statedir: String,
-    /// How much the history of events may take on the disk, in bytes; 0: there is none.
+    /// Disk space limit of the event history, in bytes; 0 disables the history.
     pub history_bytes: u64,
-    /// Where metrics are to be had, if anywhere.
+    /// The address on which metrics are served, if any.
     pub metrics: Option<Address>,
-    /// The path of the script that is told of events, if there is one.
+    /// The path of the script that is notified of events, if any.
     pub notify: Option<String>,
-    /// Whether the daemon and its workers ask the system to run before others and to stay in memory.
+    /// Whether the daemon and its workers request a higher scheduling priority and lock their memory.
     pub realtime: bool,
-    /// The device of the timer that resets this host when it stands still, if there is to be one.
+    /// The hardware watchdog device that resets this host if it hangs, if enabled.
     pub hardware_watchdog: Option<String>,
-    /// How many resources may be on their way to run here at once; at least 1.
+    /// How many resources may be starting on this node at once; at least 1.
     pub max_hooks: u32,
-    /// Who may talk about any resource.
+    /// Addresses that may send requests about any resource.
     pub friends: Vec<Address>,
     /// The resources, in the order of the file.
     pub resources: Vec<Resource>,
 }
 
-/// What one node knows of one resource.
+/// The configuration of one resource on one node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Resource {
-    /// Its name, 1 to 255 bytes without control characters, and not `all`.
+    /// The resource name: 1 to 255 bytes without control characters, and not `all`.
     pub name: String,
-    /// What starts, stops and looks at it.
+    /// The script or parts that start, stop and check the resource.
     pub exec: Program,
-    /// Where the other nodes are found; empty (`none`) when that is not yet known.
+    /// The addresses of the other nodes; empty (`none`) if they are not yet known.
     pub remotes: Vec<Address>,
-    /// Who may complain about it or ask for its status besides the remotes. Those of the whole file if it has none of its own.
+    /// Addresses besides the remotes that may send complaints or status requests. Defaults to the top-level `friends`.
     pub friends: Vec<Address>,
-    /// Of two primaries the one with the lower number stays; never negative.
+    /// If two nodes are primary, the one with the lower number stays primary. Never negative.
     pub priority: i32,
-    /// Of those that wait to be started the one with the highest is first; at equal ones, the first of the file.
+    /// Start order: queued resources with a higher weight start first. Ties follow the order of the file.
     pub weight: i32,
     /// How long a peer may take to answer.
     pub timeout: Duration,
-    /// How many starts in vain end in giving up.
+    /// Number of failed starts after which the node gives up.
     pub attempts: u32,
     /// The time between two heartbeats.
     pub heartbeat_interval: Duration,
-    /// How many complaints a secondary bears: at one more it takes over.
+    /// Number of complaints that a secondary tolerates; one more triggers a takeover.
     pub complaint_count: u32,
-    /// How long a complaint counts.
+    /// How long a complaint stays valid.
     pub complaint_interval: Duration,
-    /// How long a primary may go on without hearing from a majority: [`MIN_LEASE_HEARTBEATS`] heartbeats or more.
+    /// How long a primary may continue without a reply from a majority: at least [`MIN_LEASE_HEARTBEATS`] heartbeats.
     pub lease: Duration,
-    /// The role at the start of the daemon.
+    /// The role taken when the daemon starts.
     pub role_on_start: Role,
-    /// Whether a secondary takes over by itself from a primary that fails, with the lease.
+    /// Lease mode: whether a secondary takes over automatically from a failed primary.
     pub auto_takeover: bool,
     /// The time limit of the `start` hook.
     pub start_timeout: Duration,
     /// The time limit of the `stop` hook.
     pub stop_timeout: Duration,
-    /// The time limit of the `kill` hook; `None`: what runs it does not know that.
+    /// The time limit of the `kill` hook; `None` if the script or parts are not declared to support `kill`.
     pub kill_timeout: Option<Duration>,
-    /// How parts are stopped where the file sets no `stop_timeout`.
+    /// Default stop limits for parts, used when `stop_timeout` is not set.
     #[serde(default, skip_serializing_if = "StopDefaults::is_unused")]
     pub stop_defaults: StopDefaults,
     /// The time limit of the `status` hook.
     pub status_timeout: Duration,
     /// The time limit of each of the other hooks.
     pub hook_timeout: Duration,
-    /// The file in which the number of the process stands that the script has started, if it says so.
+    /// The file that holds the PID of the process started by the script, if configured.
     pub pidfile: Option<String>,
-    /// The path of the script that turns a node off, if there is one.
+    /// The path of the script that fences a node, if any.
     pub fence: Option<String>,
     /// The time limit of the `fence` script.
     pub fence_timeout: Duration,
-    /// Of two nodes that do not hear each other: how much later than the first the second calls its fence script.
+    /// When two nodes lose contact, the second runs its fence script this much later than the first.
     pub fence_delay: Duration,
-    /// A node whose vote has run out keeps it for who had it, until that node is back or the `fence` script has turned it off. Only where there is one.
+    /// An expired vote stays bound to its holder until that node returns or the `fence` script has fenced it. Requires
+    /// a `fence` script.
     pub fence_required: bool,
-    /// The fence script turns a whole host off: one call counts for all resources that have the same one.
+    /// The fence script powers off a whole host, so one run counts for all resources that use the same script.
     pub fence_shared: bool,
-    /// What follows a `stop` that failed or outlived its time limit. [`StopFailure::Fence`] only where there is a `fence`.
+    /// The action after a `stop` that failed or timed out. [`StopFailure::Fence`] requires a `fence` script.
     pub on_stop_failure: StopFailure,
     /// Scripts keep the daemon's locale. Otherwise they run with `LC_ALL=C`.
     #[serde(default)]
     pub inherit_locale: bool,
-    /// The path of the script that is told of its events, if there is one.
+    /// The path of the script that is notified of this resource's events, if any.
     pub notify: Option<String>,
     /// The shared key, if there is one.
     pub key: Option<Key>,
-    /// All nodes that have a section in it, this one included, in the order of the file.
+    /// All nodes of the resource, including this one, in the order of the file.
     pub nodes: Vec<String>,
-    /// What the file says for all nodes alike, to be compared with the files of others.
+    /// The cluster-wide settings, which nodes compare to detect differing configurations.
     pub shared: Shared,
-    /// Where the other nodes find this one, by their sections of the same file: to be told when its calls come from elsewhere.
+    /// This node's addresses according to the other nodes' sections. Used to warn when its connections come from a
+    /// different address.
     pub called: Vec<Address>,
-    /// The other nodes by their addresses, as far as the file tells: one that has never answered has a name all the same.
+    /// The names of the other nodes by address, as far as the configuration shows them. This names a node that has
+    /// never answered.
     pub others: Vec<(Address, String)>,
 }
 
-/// What a node does, besides telling it and trying again, when a `stop` has failed and the resource may still run here.
+/// The action, besides logging and retrying, when `stop` has failed and the resource may still be running here.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, strum::IntoStaticStr, strum::EnumString)]
 #[serde(rename_all = "lowercase")]
 #[strum(serialize_all = "lowercase")]
 pub enum StopFailure {
-    /// Nothing more.
+    /// Only log and retry.
     Log,
-    /// It has the `fence` script turn this node off.
+    /// Fence this node with the `fence` script.
     Fence,
-    /// It reboots this host.
+    /// Reboot this host.
     Reboot,
 }
 
 impl StopFailure {
-    /// All of them.
+    /// All variants.
     pub const ALL: [Self; 3] = [Self::Log, Self::Fence, Self::Reboot];
 
-    /// The word for it in the configuration.
+    /// The keyword in the configuration.
     pub fn as_str(self) -> &'static str {
         self.into()
     }
 }
 
-/// The bytes that SHA-256 takes in at once, and keeps until it has as many.
+/// The SHA-256 block size in bytes. The hasher buffers input until a block is full.
 const SHA256_BLOCK: usize = 64;
 
 impl Config {
-    /// The resource of this name.
+    /// The resource with this name.
     pub fn resource(&self, name: &str) -> Option<&Resource> {
         self.resources.iter().find(|resource| resource.name == name)
     }
 
-    /// The configuration as it is understood, in words that read as the same [`Config`] on the same node, but for secrets, which are
-    /// masked, and for [`Resource::shared`], [`Resource::called`] and [`Resource::others`], which are about the file.
+    /// The resolved configuration as text that loads as the same [`Config`] on the same node. Exceptions: secrets are
+    /// masked, and [`Resource::shared`], [`Resource::called`] and [`Resource::others`] depend on the original file.
     pub fn dump(&self) -> String {
         dump::dump(self)
     }
 
-    /// Stands for all that a file says, secrets included, but for [`Config::statedir`]: a daemon may have been started with another one.
+    /// A hash of the configuration, including secrets. It leaves out [`Config::statedir`], because a daemon may have
+    /// been started with a different one.
     pub fn digest(&self) -> u64 {
         let mut hash = Sha256::new();
         hash.update(Self { statedir: String::new(), ..self.clone() }.dump());
@@ -238,7 +242,7 @@ impl Config {
         let programs = self.resources.iter().map(|resource| &resource.exec).filter(|exec| exec.has_secrets());
         programs.filter_map(Program::lines).for_each(|lines| hash.update(Zeroizing::new(lines).as_bytes()));
         let bytes: [u8; 32] = hash.finalize_reset().into();
-        // The end of what it was given stays in its memory otherwise: a secret, perhaps.
+        // Overwrite the hasher's buffer, which still holds the end of the input and may contain a secret.
         hash.update([0; SHA256_BLOCK - 1]);
         core::hint::black_box(&hash);
         let [a, b, c, d, e, f, g, h, ..] = bytes;
@@ -246,20 +250,20 @@ impl Config {
     }
 }
 
-/// The name of this node: of the host, or as the administrator says.
+/// The name of this node: the host name, or a name given by the administrator.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeName(String);
 
-/// A text that cannot name a node.
+/// Error: the text is not a valid node name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the name of a node has 1 to {MAX_NAME_LEN} bytes and no control characters")]
 pub struct NotANodeName;
 
 impl NodeName {
-    /// Takes the name of the host, with or without its domain.
+    /// Accepts a host name, with or without its domain.
     ///
     /// # Errors
-    /// When no `on NODE` could ever have this name.
+    /// If the name is empty, too long or contains control characters.
     pub fn new(name: &str) -> Result<Self, NotANodeName> {
         let is_name = (1..=MAX_NAME_LEN).contains(&name.len()) && !name.contains(char::is_control);
         is_name.then(|| Self(name.to_owned())).ok_or(NotANodeName)
@@ -272,29 +276,31 @@ impl NodeName {
 }
 
 impl Resource {
-    /// How long the resource may run on when the lease is over: until `kill` has ended it, or `stop` where there is none. A dead primary's votes are held
-    /// for `lease` and this, and the drift of clocks.
+    /// The stop budget: how long the resource may keep running after the lease expires. This is the time limit of
+    /// `kill`, or of `stop` if there is no `kill`. A dead primary's votes stay bound for `lease` plus this, plus clock
+    /// drift.
     pub fn last_budget(&self) -> Duration {
         self.kill_limit().unwrap_or(self.stop_timeout)
     }
 
-    /// Who may call for it, and is called: its remotes, then its friends.
+    /// All peer addresses of the resource: its remotes, then its friends.
     pub fn addresses(&self) -> impl Iterator<Item = &Address> {
         self.remotes.iter().chain(&self.friends)
     }
 
-    /// The node that has this address, as far as the file tells.
+    /// The name of the node with this address, if the configuration shows it.
     pub fn node_at(&self, address: &Address) -> Option<&str> {
         self.others.iter().find(|(known, _)| known == address).map(|(_, node)| node.as_str())
     }
 
-    /// The nodes that must not answer at any of the several ways of an address, because it is that of another one.
+    /// For an address with several paths and a known owner: the other nodes, none of which may answer on any of those
+    /// paths.
     pub fn not_at(&self, address: &Address) -> Vec<String> {
         let Some(meant) = self.node_at(address).filter(|_| !address.also.is_empty()) else { return Vec::new() };
         self.nodes.iter().filter(|node| *node != meant).cloned().collect()
     }
 
-    /// What the resource calls this node, among its `nodes`: by its full name or else by its short one.
+    /// This node's name in the resource's `nodes`: the full name if it is listed, otherwise the short one.
     pub fn own_name<'a>(&self, node: &'a str) -> &'a str {
         if self.nodes.iter().any(|name| name == node) { node } else { short_name(node) }
     }
@@ -305,7 +311,7 @@ fn short_name(name: &str) -> &str {
     name.split('.').next().unwrap_or_default()
 }
 
-/// What [`load`] found.
+/// The result of [`load`].
 #[derive(Clone, Debug)]
 pub struct Outcome {
     /// The configuration; `None` exactly when there is an error among the diagnostics.
@@ -314,12 +320,12 @@ pub struct Outcome {
     pub diagnostics: Vec<Diagnostic>,
 }
 
-/// Reads the text of a configuration for one node. The whole text is checked, whatever is wrong with it.
+/// Loads a configuration text for one node. Checking continues after errors, so the whole text is checked.
 pub fn load(text: &str, node: &NodeName) -> Outcome {
     load_files(&Files::new("", Zeroizing::new(text.to_owned())), node)
 }
 
-/// The same for a text that includes others.
+/// Loads a configuration that may consist of several files, for one node.
 pub fn load_files(files: &Files, node: &NodeName) -> Outcome {
     if files.length() > MAX_FILE_LEN {
         let mut problems = Problems::new("", &[]);

@@ -1,11 +1,11 @@
-//! The table of parameters: what each is called, what kind of value it takes, and where it may stand. The parser, the
-//! hints and the dump all go by it. Decides nothing about a particular file.
+//! The table of parameters: the keyword of each, its kind of value, and where it is allowed. The parser, the hints and
+//! the dump all use this table.
 
 use super::limits;
 use crate::time::Duration;
 use Place::{Key, Resource, ResourceNode, Top, TopNode};
 
-/// Where in the file something stands.
+/// The kind of section that contains a setting.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Place {
     /// Outside of all braces.
@@ -32,7 +32,7 @@ impl Place {
         }
     }
 
-    /// The place inside the braces of a section that stands here; `None` when it may not stand here.
+    /// The scope inside the braces of `section` when it appears in this scope; `None` if it is not allowed here.
     pub(super) const fn inside(self, section: Name) -> Option<Self> {
         match (self, section) {
             (Top, Name::On) => Some(TopNode),
@@ -55,25 +55,25 @@ pub(super) enum Kind {
     Address,
     /// One address or more, up to a limit.
     Addresses { most: usize },
-    /// Where metrics are to be had.
+    /// The address on which metrics are served.
     MetricsAddress,
     /// A number of bytes, or 0.
     Size { least: u64, most: u64 },
-    /// A length of time, and the shortest one.
+    /// A duration with a lower limit.
     Duration { least: Duration },
     /// A whole number in a range.
     Count { least: u32, most: u32 },
-    /// A whole number that is not negative; the lower is preferred.
+    /// A non-negative integer; lower is preferred.
     Priority,
-    /// A whole number that may be negative; the higher is first.
+    /// An integer that may be negative; higher starts first.
     Weight,
-    /// The word for a role.
+    /// The name of a role.
     Role,
     /// `on` or `off`.
     Switch,
     /// `on`, `off`, or the path of a device.
     Device,
-    /// What follows a `stop` that failed.
+    /// The action after a failed `stop`.
     StopFailure,
     /// The name of an algorithm.
     Algorithm,
@@ -85,9 +85,9 @@ pub(super) enum Kind {
     Node,
     /// Names of nodes, up to the end of the line.
     Names,
-    /// What a resource is made of: the whole line.
+    /// A part of a resource: the whole line.
     Part,
-    /// Files, by a path that may have `*` in it: the whole line.
+    /// A file path that may contain `*`: the whole line.
     Include,
 }
 
@@ -96,7 +96,7 @@ impl Kind {
         matches!(self, Self::Addresses { .. } | Self::Names)
     }
 
-    /// Whether a word that is a keyword elsewhere is a value of this kind. It has to stand on the same line.
+    /// Whether `word`, normally a keyword, is a valid value of this kind. It must be on the same line as the parameter.
     pub(super) fn takes_keyword(self, word: &str) -> bool {
         matches!((self, word), (Self::Switch | Self::Device, "on") | (Self::StopFailure, "fence"))
     }
@@ -106,13 +106,13 @@ impl Kind {
 #[derive(Debug)]
 pub(super) struct Parameter {
     pub(super) name: Name,
-    /// How it is written.
+    /// The keyword in the configuration.
     pub(super) word: &'static str,
     pub(super) kind: Kind,
     pub(super) places: &'static [Place],
-    /// A value for the hint when it has none.
+    /// An example value, shown in the hint when the value is missing.
     pub(super) example: &'static str,
-    /// Files are older than this word, and may have hosts that are called so: see [`find_next`].
+    /// The keyword is not reserved, because older files may use it as a host name: see [`find_next`].
     pub(super) is_late: bool,
 }
 
@@ -122,14 +122,14 @@ impl Parameter {
     }
 }
 
-/// Makes [`Name`] and [`PARAMETERS`] of one list. A row has the fields of a [`Parameter`], in their order.
+/// Generates [`Name`] and [`PARAMETERS`] from one list. A row has the fields of a [`Parameter`], in order.
 macro_rules! parameters {
     ($(($name:ident, $word:literal, $kind:expr, $places:expr, $example:expr, $is_late:expr),)*) => {
         /// The identity of a parameter.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub(super) enum Name { $($name),* }
 
-        /// Every word that means something, in the order of the dump and of the hints.
+        /// All parameters, in the order used by the dump and the hints.
         pub(super) static PARAMETERS: &[Parameter] = &[$(
             Parameter { name: Name::$name, word: $word, kind: $kind, places: $places, example: $example, is_late: $is_late }
         ),*];
@@ -202,29 +202,29 @@ parameters![
     (Resource, "resource", Kind::Section { named: true }, &[Top], "web { ... }", RESERVED),
 ];
 
-/// The parameter that is written so.
+/// The parameter with this keyword.
 pub(super) fn find(word: &str) -> Option<&'static Parameter> {
     PARAMETERS.iter().find(|parameter| parameter.word == word)
 }
 
-/// The parameter that a word may be that stands behind something else. One that is late is a value there, unless it begins a line and may
-/// stand in this place.
+/// The parameter for a word that follows other tokens. A contextual keyword counts as a value there, unless it begins a
+/// line and is allowed in this scope.
 pub(super) fn find_next(word: &str, begins_line: bool, place: Place) -> Option<&'static Parameter> {
     find(word).filter(|parameter| !parameter.is_late || (begins_line && parameter.is_allowed(place)))
 }
 
-/// What is longer than this is near to nothing, in bytes; comparing it would cost its length.
+/// Longer words (in bytes) get no suggestion: they match nothing, and comparing them is costly.
 const LONGEST_GUESS: usize = 32;
-/// More slips than these make another word.
+/// The largest edit distance that still counts as a typo.
 const MOST_SLIPS: usize = 3;
 
-/// The parameter that was probably meant by a word that is none: the nearest, one that may stand here before others. None that is late:
-/// the word may as well be the name of a host.
+/// The parameter closest to a misspelled word, preferring those allowed in this scope. Contextual keywords are not
+/// suggested, because the word may be a host name.
 pub(super) fn suggest(word: &str, place: Place) -> Option<&'static Parameter> {
     nearest(word, place, |parameter| !parameter.is_late)
 }
 
-/// The same where nothing but a parameter can stand. `nodeA` is no slip of `node`.
+/// Like `suggest`, for a position where only a parameter is valid. `nodeA` is not treated as a typo of `node`.
 pub(super) fn suggest_first(word: &str, place: Place) -> Option<&'static Parameter> {
     nearest(word, place, |parameter| {
         !parameter.is_late || (parameter.is_allowed(place) && !word.starts_with(parameter.word))
@@ -235,7 +235,7 @@ fn nearest(word: &str, place: Place, may_be: impl Fn(&Parameter) -> bool) -> Opt
     if word.len() > LONGEST_GUESS {
         return None;
     }
-    // One slip for each three letters; swapped neighbours are one.
+    // Allow one typo per three letters. Two swapped neighbours count as one.
     let tolerance = (word.len() / 3).min(MOST_SLIPS);
     let word = word.to_ascii_lowercase();
     PARAMETERS

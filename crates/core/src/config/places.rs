@@ -1,4 +1,4 @@
-//! Where in the files stands what a resource runs on this node: for those who look whether it is there. Decides nothing about it.
+//! Finds the file and line of each part and script that a resource runs on this node, for messages about missing ones.
 
 use alloc::collections::BTreeMap;
 use alloc::format;
@@ -11,12 +11,12 @@ use super::resolve::{Layers, find_here};
 use super::value::Value;
 use super::{Files, NodeName, syntax};
 
-/// The places, as `FILE:LINE`.
+/// The source locations of parts and scripts, as `FILE:LINE`.
 #[derive(Clone, Debug, Default)]
 pub struct Places(BTreeMap<(String, String), String>);
 
 impl Places {
-    /// Those of a configuration without errors, as a node reads it.
+    /// Collects the locations from a valid configuration, as `node` resolves it.
     pub fn of(files: &Files, node: &NodeName) -> Self {
         let (joined, starts) = (files.join(), files.starts());
         let lines = Problems::new(&joined.text, &starts);
@@ -48,17 +48,17 @@ impl Places {
         places
     }
 
-    /// The name of a script here.
+    /// The lookup key of a script.
     fn script(parameter: &str, path: &str) -> String {
         Part::Exec(path.into()).to_string().replacen("exec", parameter, 1)
     }
 
-    /// Of a part of a resource, as [`Part`] shows it; or of a script by its parameter, in the same form.
+    /// The location of a part, given as [`Part`] displays it, or of a script, given as `PARAMETER PATH`.
     pub fn part(&self, resource: &str, part: &str) -> Option<&str> {
         self.0.get(&(resource.into(), part.into())).map(String::as_str)
     }
 
-    /// Of the script that a parameter names: `exec`, `fence` or `notify`.
+    /// The location of the script that a parameter names: `exec`, `fence` or `notify`.
     pub fn path(&self, resource: &str, parameter: &str, path: &str) -> Option<&str> {
         self.part(resource, &Self::script(parameter, path))
     }

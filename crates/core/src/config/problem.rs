@@ -1,5 +1,4 @@
-//! Everything that can be wrong with a configuration, and its words: what is wrong, and where it helps, what to do.
-//! Decides how bad each of them is. Never quotes a secret.
+//! All configuration errors and warnings, with their messages, hints and severity. Never quotes a secret.
 
 use alloc::borrow::Cow;
 use alloc::format;
@@ -24,23 +23,23 @@ use crate::time::DRIFT_PER_CENT;
 use crate::time::Duration;
 use crate::types::Role;
 
-/// How bad it is.
+/// The severity of a diagnostic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Severity {
     /// The file cannot be used.
     Error,
-    /// The file can be used, but perhaps it does not say what was meant.
+    /// The file can be used, but may not do what was intended.
     Warning,
 }
 
-/// The longest part of a word that a message repeats, in characters.
+/// The maximum number of characters of a token that a message quotes.
 const MAX_QUOTED_CHARS: usize = 60;
-/// How a key is written.
+/// The syntax of a key, for hints.
 const KEY_FORM: &str = "key { algorithm NAME secret \"TEXT\" }";
-/// The most node names that a hint lists.
+/// The maximum number of node names in a hint.
 const MAX_LISTED_NODES: usize = 8;
 
-/// One thing that is wrong. Lines count from 1.
+/// One error or warning. Lines count from 1.
 #[derive(Debug, thiserror::Error, EnumMessage)]
 pub(super) enum Problem<'a> {
     // The whole file.
@@ -51,7 +50,7 @@ pub(super) enum Problem<'a> {
     #[error("{count} more {what} not shown")]
     NotShown { count: usize, what: &'static str },
 
-    // Other files.
+    // Included files.
     #[error("cannot include `{}`: {why}", clip(.path))]
     CannotInclude { path: &'a str, why: &'a str },
     #[error("no other files are read here")]
@@ -59,7 +58,7 @@ pub(super) enum Problem<'a> {
     #[error("{}", .0.chars().map(visible).collect::<String>())]
     IncludeSkips(&'a str),
 
-    // Text that is accepted, but ignored or read in another way than it looks.
+    // Text that is accepted, but is ignored or parsed differently than it looks.
     #[error("the settings in these braces are ignored")]
     NodeBlock { name: &'a str },
     #[error("this `#` begins a comment, so the rest of the line is ignored")]
@@ -194,7 +193,7 @@ pub(super) enum Problem<'a> {
     #[strum(message = "the second is ignored")]
     AddressTwice(&'a str),
 
-    // What a resource is made of.
+    // Parts of a resource.
     #[error("this is no part of a resource: {form}")]
     #[strum(message = "a value with blanks in it must stand in quotes, and each part has a line of its own")]
     PartGoesOn { form: &'static str },
@@ -239,7 +238,7 @@ pub(super) enum Problem<'a> {
     #[strum(message = "write it in the resource itself, where it belongs in the order of its parts")]
     ExecBesideParts { resource: &'a str },
 
-    // Lines for nodes.
+    // `node` and `witness` lines.
     #[error("an address stands where the name of the host belongs")]
     AddressFirst { parameter: &'static Parameter },
     #[error("`{}` has no address", clip(.name))]
@@ -282,7 +281,7 @@ pub(super) enum Problem<'a> {
     #[strum(message = "write the port behind the address in the line, or leave it out in both")]
     OtherPort { listens: u16, called: u16 },
 
-    // Meaning.
+    // Semantic checks.
     #[error("the name is empty")]
     EmptyName,
     #[error("the name has more than {MAX_NAME_LEN} bytes")]
@@ -365,13 +364,13 @@ impl Problem<'_> {
         }
     }
 
-    /// What to do about it, where that does not follow from the message.
+    /// A hint on how to fix the problem, if the message does not make that clear.
     pub(super) fn hint(&self) -> Option<Cow<'static, str>> {
         let text = self.get_message().or_else(|| self.hint_of_case());
         text.map(Cow::Borrowed).or_else(|| self.composed_hint().map(Cow::Owned))
     }
 
-    /// Hints that depend on the case. The others stand beside each problem, as its `message`.
+    /// Fixed hints that depend on the variant's fields. Other fixed hints are the variant's `message` attribute.
     fn hint_of_case(&self) -> Option<&'static str> {
         Some(match self {
             Self::Character(Some(';' | ',')) => "blanks alone separate parameters and values",
@@ -404,7 +403,7 @@ impl Problem<'_> {
         })
     }
 
-    /// Hints that speak of the file.
+    /// Hints that are formatted with details of the file.
     fn composed_hint(&self) -> Option<String> {
         Some(match self {
             Self::MissingClose { line, .. } => format!("the block that begins at {line} is still open"),
@@ -468,12 +467,12 @@ impl Problem<'_> {
     }
 }
 
-/// How long the votes of a dead primary are held.
+/// How long a dead primary's votes stay bound.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Hold {
     pub(super) lease: Duration,
     pub(super) stop: Duration,
-    /// The parameter that says how long that is.
+    /// The keyword of the parameter that sets the stop budget.
     pub(super) word: &'static str,
 }
 
@@ -517,7 +516,7 @@ fn no_section(node: &str, nodes: &[&str]) -> String {
     )
 }
 
-/// The first of many names.
+/// Joins the first few names with commas.
 fn listed(nodes: &[&str]) -> String {
     let mut listed = nodes.iter().take(MAX_LISTED_NODES).map(|node| clip(node)).collect::<Vec<_>>().join(", ");
     if nodes.len() > MAX_LISTED_NODES {
@@ -526,7 +525,7 @@ fn listed(nodes: &[&str]) -> String {
     listed
 }
 
-/// A word of the file as a message repeats it: not too long, and nothing in it that a terminal obeys.
+/// Prepares a token for a message: truncates it and replaces terminal control characters.
 pub(super) fn clip(word: &str) -> String {
     let mut shown: String = word.chars().take(MAX_QUOTED_CHARS).map(visible).collect();
     if word.chars().nth(MAX_QUOTED_CHARS).is_some() {

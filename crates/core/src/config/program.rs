@@ -1,5 +1,4 @@
-//! What runs a resource: a script of the user, or what the resource is made of. Decides how a line for a part is read and shown; never looks at the
-//! machine.
+//! The script or the parts that run a resource. Parses and displays the line of each part; never inspects the machine.
 
 use alloc::borrow::{Cow, ToOwned};
 use alloc::format;
@@ -18,16 +17,16 @@ use super::problem::Problem;
 use super::secret::MASK;
 use super::words::quote;
 
-/// What starts, stops and looks at a resource.
+/// The script or parts that start, stop and check a resource.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Program {
     /// The path of a script.
     Script(String),
-    /// What the resource is made of, started in this order and stopped in the other.
+    /// The parts of the resource, started in this order and stopped in reverse.
     Parts(Vec<Part>),
 }
 
-/// One thing that a resource is made of.
+/// One component of a resource.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Part {
     /// An address that moves with the resource.
@@ -36,16 +35,16 @@ pub enum Part {
         address: IpAddr,
         /// The length of its subnet's prefix, in bits.
         prefix: u8,
-        /// The interface; `None`: the one that is in the subnet.
+        /// The interface; `None` selects the interface that is in the subnet.
         interface: Option<String>,
     },
     /// A file system that is mounted where the resource runs.
     Filesystem {
-        /// What `mount` calls its source.
+        /// The source argument of `mount`.
         device: String,
-        /// Where it is mounted.
+        /// The mount point.
         directory: String,
-        /// Its type, if `mount` does not find that.
+        /// The file system type, if `mount` cannot detect it.
         kind: Option<String>,
         /// Options of `mount`.
         options: Option<String>,
@@ -66,25 +65,27 @@ pub enum Part {
 }
 
 impl Program {
-    /// Whether it can be ended at once, without anything being asked to agree: a file system that is in use cannot, and of a script or an agent
-    /// nobody knows.
+    /// Whether the resource can be killed at once, without its cooperation. A busy file system cannot, and for a script
+    /// or an agent it is unknown.
     pub(super) fn ends_at_once(&self) -> bool {
         let ends = |part: &Part| matches!(part, Part::Address { .. } | Part::Unit(_) | Part::Process(_));
         matches!(self, Self::Parts(parts) if parts.iter().all(ends))
     }
 
-    /// Whether it does something about a change of role: units and file systems are taken into its charge, or given back.
+    /// Whether a role change requires any action: scripts are notified, and hastmon takes or returns control of units
+    /// and file systems.
     pub(crate) fn minds_roles(&self) -> bool {
         let minds = |part: &Part| matches!(part, Part::Unit(_) | Part::Filesystem { .. });
         self.hears_notices() || matches!(self, Self::Parts(parts) if parts.iter().any(minds))
     }
 
-    /// Whether it wants to hear of connections and complaints: scripts may, and nothing else does.
+    /// Whether notification hooks (connections, complaints) must be run. Only scripts use them.
     pub(crate) fn hears_notices(&self) -> bool {
         self.scripts().next().is_some()
     }
 
-    /// The lines of the file that say the same, with their secrets: for files of our own. `None`: a line end in one of the words would end it.
+    /// The equivalent configuration lines, with secrets unmasked, for hastmon's own state files. `None` if a value
+    /// contains a newline.
     pub(crate) fn lines(&self) -> Option<String> {
         let lines: Vec<String> = match self {
             Self::Script(path) => [format!("exec {}", quote(path))].into(),
@@ -93,14 +94,14 @@ impl Program {
         lines.iter().all(|line| !line.contains('\n')).then(|| lines.join("\n"))
     }
 
-    /// Reads [`lines`](Self::lines).
+    /// Parses the output of [`lines`](Self::lines).
     pub(crate) fn from_lines(lines: &str) -> Option<Self> {
         let text = format!("node a 192.0.2.1\nresource x {{\n{lines}\n}}");
         let config = super::load(&text, &super::NodeName::new("a").ok()?).config?;
         config.resources.into_iter().next().map(|resource| resource.exec)
     }
 
-    /// Whether one of its parts is shown with a mask.
+    /// Whether any part has a value that is masked when displayed.
     pub(super) fn has_secrets(&self) -> bool {
         matches!(self, Self::Parts(parts) if parts.iter().any(Part::has_secrets))
     }
@@ -146,7 +147,7 @@ impl From<&str> for Program {
     }
 }
 
-/// On one line, for people. No secret is in it.
+/// One line for display, with secrets masked.
 impl fmt::Display for Program {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -171,12 +172,12 @@ enum Masking {
     Nothing,
     /// Values of agent parameters and program options that are named like a secret. 1.0.0-beta.1 masks no more.
     Named,
-    /// Those, and passwords in mount options, connection strings and URLs.
+    /// As `Named`, plus passwords in mount options, connection strings and URLs.
     All,
 }
 
 impl Part {
-    /// As it stands in the file; `masked`: what may be a secret is not shown.
+    /// The part as a configuration line. With `masked`, possible secrets are hidden.
     pub(super) fn line(&self, masked: bool) -> String {
         self.line_with(if masked { Masking::All } else { Masking::Nothing })
     }
@@ -190,7 +191,7 @@ impl Part {
                 (format!("address {address}/{prefix}"), interface.iter().map(word).collect())
             }
             Self::Filesystem { device, directory, kind, options } => {
-                // Options that were written without a type before them are in its place.
+                // Options written without a type are stored in the type field, so mask that too.
                 let last = kind.iter().chain(options).map(value);
                 (format!("filesystem {} {}", value(device), word(directory)), last.collect())
             }
@@ -216,7 +217,7 @@ impl Part {
         rest.iter().fold(head, |line, word| line + " " + word)
     }
 
-    /// Whether its line is shown with a mask.
+    /// Whether the part has a value that is masked when displayed.
     pub(super) fn has_secrets(&self) -> bool {
         self.line(true) != self.line(false)
     }
@@ -254,15 +255,15 @@ fn announces_secret(argument: &str) -> bool {
     argument.starts_with('-') && !argument.contains('=') && is_like_secret(argument)
 }
 
-/// An argument of a program as it is shown, when it has a value that is for nobody's eyes.
+/// The masked form of a program argument, or `None` if it is not a named secret.
 fn without_secret(text: &str, is_secret: bool) -> Option<String> {
     let name = text.split_once('=').map(|(name, _)| name).filter(|name| is_like_secret(name));
     let name = name.filter(|name| !is_secret && mask::secrets(name).is_empty());
     name.map(|name| format!("{name}={MASK}")).or_else(|| is_secret.then(|| MASK.to_owned()))
 }
 
-/// Reads the words behind the keyword of a part. What is wrong comes with the number of its word, from 0; one more than there are is the end of the
-/// line.
+/// Parses the tokens after a part's keyword. An error includes the index of the offending token; an index past the last
+/// token means the end of the line.
 pub(super) fn read<'t>(name: Name, words: &'t [Cow<'t, str>]) -> Result<Part, (usize, Problem<'t>)> {
     let word = |index: usize| words.get(index).map(Cow::as_ref);
     let (part, most) = match name {
@@ -275,7 +276,7 @@ pub(super) fn read<'t>(name: Name, words: &'t [Cow<'t, str>]) -> Result<Part, (u
     if word(most).is_some() { Err((most, Problem::PartGoesOn { form: form(name) })) } else { Ok(part) }
 }
 
-/// How a part is written.
+/// The syntax of a part, for hints.
 pub(super) const fn form(name: Name) -> &'static str {
     match name {
         Name::Filesystem => "filesystem DEVICE DIRECTORY [TYPE [OPTIONS]]",
@@ -339,7 +340,7 @@ fn unit<'t>(word: impl Fn(usize) -> Word<'t>) -> Read<'t> {
 
 fn ocf<'t>(words: &'t [Cow<'t, str>]) -> Read<'t> {
     let (agent, parameters) = words.split_first().ok_or((0, Problem::PartIsShort { form: form(Name::Ocf) }))?;
-    // Pacemaker writes it with its class.
+    // Pacemaker prefixes the name with its class.
     let name = agent.strip_prefix("ocf:").unwrap_or(agent);
     let is_name = |part: &str| !part.is_empty() && !part.starts_with('.') && !part.contains(['/', ' ', ':']);
     if !name.split_once(':').is_some_and(|(provider, agent)| is_name(provider) && is_name(agent)) {
@@ -390,7 +391,7 @@ mod tests {
         let shown = "filesystem /dev/vg0/www /srv/www; exec /x.sh; address 192.0.2.10/24; unit \"nginx@1.service\"";
         assert_eq!(found.to_string(), shown);
         assert_eq!(found.scripts().collect::<Vec<_>>(), ["/x.sh"]);
-        // What is shown reads as the same.
+        // The displayed form parses to the same parts.
         assert_eq!(parts(&shown.replace("; ", "\n")).unwrap(), found);
     }
 
@@ -416,7 +417,7 @@ mod tests {
         assert_eq!(found, [Part::Process(words.map(str::to_owned).to_vec())]);
         let shown = found[0].to_string();
         assert!(!shown.contains("hunter") && shown.ends_with("--token ******** -v"), "{shown}");
-        // What is written for hastmon reads as the same.
+        // The unmasked line parses to the same part.
         assert_eq!(parts(&found[0].line(false)).unwrap(), Program::Parts(found));
     }
 

@@ -1,5 +1,5 @@
-//! The tree of a file and the name of this node -> the configuration of this node. Decides which section counts, what
-//! is inherited, and what is missing on this node. Never looks at text.
+//! Builds one node's configuration from the syntax tree: selects its sections, applies inheritance and defaults, and
+//! reports missing settings. Never reads the source text.
 
 use alloc::borrow::ToOwned as _;
 use alloc::collections::BTreeSet;
@@ -92,7 +92,8 @@ pub(super) fn find_here<'a>(
     full.or(short)
 }
 
-/// Tells which resources have no section for this node. If none has one it is the name of the node that is wrong, which is told once.
+/// Reports resources that have no section for this node. If no resource has one, the node name is probably wrong, and
+/// that is reported once.
 fn report_homeless(homeless: &[&Section], all: bool, node: &NodeName, problems: &mut Problems) {
     let node = node.as_str();
     if let ([first, _, ..], true) = (homeless, all) {
@@ -110,7 +111,8 @@ fn node_names(resource: &Section) -> impl Iterator<Item = &str> {
     resource.sections(Place::ResourceNode).map(|section| section.name.as_str())
 }
 
-/// The addresses of this node in the sections of the others: among their remotes, or else, of a watchdog, among all that they name.
+/// This node's addresses according to the other nodes' sections: taken from their remotes or, for a witness, from their
+/// remotes and friends.
 fn called(section: &Section, own: &Section, remotes: &[Address]) -> Vec<Address> {
     let others = || section.sections(Place::ResourceNode).filter(|other| other.name_span != own.name_span);
     let named = |parameters: &[Name]| {
@@ -128,7 +130,7 @@ fn called(section: &Section, own: &Section, remotes: &[Address]) -> Vec<Address>
     if called.is_empty() { named(&[Name::Remote, Name::Friends]) } else { called }
 }
 
-/// The nodes by their addresses: by their lines, or else by whom each of them calls and knows.
+/// Maps addresses to node names, from the `node` lines or else by inference from each node's `remote` and `friends`.
 fn others(file: &Section, section: &Section, cluster: Option<Cluster<'_>>) -> Vec<(Address, String)> {
     if let Some(cluster) = cluster {
         return cluster.others().map(|(address, name)| (address.clone(), name.to_owned())).collect();
@@ -153,7 +155,7 @@ fn others(file: &Section, section: &Section, cluster: Option<Cluster<'_>>) -> Ve
     acquainted.iter().zip(addresses).filter_map(of_node).collect()
 }
 
-/// What the file says of a resource for all nodes alike. What follows from `node` lines is another thing on each of them.
+/// The cluster-wide settings of a resource. Values derived from `node` lines differ between nodes and are left out.
 fn shared(file: &Section, section: &Section) -> Shared {
     let layers = Layers([None, Some(section), None, Some(file)]);
     let follows =
@@ -170,7 +172,7 @@ fn shared(file: &Section, section: &Section) -> Shared {
     Shared::of(&resource, beta_lease, follows)
 }
 
-/// A resource as it is where no `on` section counts.
+/// Resolves a resource while ignoring all `on` sections.
 pub(super) fn for_all(file: &Section, section: &Section) -> Resource {
     let layers = Layers([None, Some(section), None, Some(file)]);
     let found = resource(section, &layers, file, None);
@@ -178,7 +180,7 @@ pub(super) fn for_all(file: &Section, section: &Section) -> Resource {
     if file.has_lines { Resource { nodes: lines.collect(), ..found } } else { found }
 }
 
-/// The others call this node where its line says.
+/// Checks that `listen` matches this node's `node` line, which is where the other nodes connect.
 fn check_port(cluster: Option<Cluster<'_>>, layers: &Layers<'_>, problems: &mut Problems) {
     let (Some(cluster), Some(setting)) = (cluster, layers.find(Name::Listen)) else { return };
     let Some(Value::Address(listen)) = &setting.value else { return };
@@ -191,7 +193,7 @@ fn check_port(cluster: Option<Cluster<'_>>, layers: &Layers<'_>, problems: &mut 
     }
 }
 
-/// Without `node` lines each section says whom the node calls.
+/// Checks that each `on` section has a `remote`, which is required without `node` lines.
 fn check_remotes(section: &Section, own: Option<&Section>, problems: &mut Problems) {
     for any in section.sections(Place::ResourceNode) {
         if any.setting(Name::Remote).is_none() && !any.damaged {
@@ -202,7 +204,7 @@ fn check_remotes(section: &Section, own: Option<&Section>, problems: &mut Proble
     }
 }
 
-/// What one resource lacks on this node, and what it can hardly mean.
+/// Reports missing or contradictory settings of one resource on this node.
 fn check_resource(section: &Section, layers: &Layers<'_>, node: &NodeName, problems: &mut Problems) {
     if section.has_parts {
         let own = section.sections(Place::ResourceNode).find_map(|own| own.setting(Name::Exec));
@@ -225,7 +227,8 @@ fn check_resource(section: &Section, layers: &Layers<'_>, node: &NodeName, probl
     }
 }
 
-/// What the lengths of time of one resource mean together, each told at the first of those parameters that is set.
+/// Checks that a resource's durations are consistent. Each problem is reported at the first involved parameter that is
+/// set.
 fn check_timing(resource: &Resource, layers: &Layers<'_>, problems: &mut Problems) {
     use Name::{ComplaintCount, ComplaintInterval, HeartbeatInterval, KillTimeout, Lease, StopTimeout, Timeout};
     let &Resource { lease, timeout, heartbeat_interval, complaint_interval, complaint_count, .. } = resource;
@@ -234,7 +237,7 @@ fn check_timing(resource: &Resource, layers: &Layers<'_>, problems: &mut Problem
     let hold = Hold { lease, stop: resource.last_budget(), word };
     let heartbeat = || show_duration(heartbeat_interval);
     let mut tell = |involved: &[Name], problem: Problem<'_>| {
-        // What follows from a value that is faulty and was told is not told.
+        // Skip follow-up errors caused by an invalid value that was already reported.
         let is_sound = involved.iter().all(|name| layers.find(*name).is_none_or(|setting| setting.value.is_some()));
         if let Some(setting) = involved.iter().find_map(|name| layers.find(*name)).filter(|_| is_sound) {
             problems.report(setting.span.clone(), &problem);
@@ -263,8 +266,9 @@ fn check_timing(resource: &Resource, layers: &Layers<'_>, problems: &mut Problem
     }
 }
 
-/// The original's limit of network silence, kept so short that the hold of its votes is never too long unless heartbeats are. Where several nodes only
-/// watch, each of them complained: there as many complaints came in a part of the time. A `stop` that the whole limit has room for keeps its time.
+/// The default lease: the network silence limit of hastmon 0.3, capped so that the hold is too long only if the
+/// heartbeat interval is. It is divided among several witnesses, because in 0.3 each complained and the count was
+/// reached sooner. It is not shortened below a `stop` that fits the undivided limit.
 fn default_lease(heartbeat: Duration, complaint_count: u32, watchers: u32, stop: Duration) -> Duration {
     let beats = (complaint_count / watchers.max(1)).max(complaint_count.min(LEAST_DEFAULT_LEASE));
     let whole = heartbeat.saturating_mul(complaint_count);
@@ -274,10 +278,10 @@ fn default_lease(heartbeat: Duration, complaint_count: u32, watchers: u32, stop:
     heartbeat.saturating_mul(beats).max(stop.min(whole)).min(longest).max(least)
 }
 
-/// In heartbeats: with a shorter one a single answer that is late may cost the lease.
+/// In heartbeats. With a shorter lease, a single late reply could cost the lease.
 const LEAST_DEFAULT_LEASE: u32 = 3;
 
-/// How many nodes only watch: those with that role from their start, or those without any that no other node has as its remote.
+/// The number of witnesses: nodes that start in that role, or that have no initial role and are no other node's remote.
 fn watchers(section: &Section, file: &Section) -> u32 {
     if file.has_lines {
         return cluster::watchers(file, section);
@@ -299,7 +303,7 @@ fn watchers(section: &Section, file: &Section) -> u32 {
     u32::try_from(not_called.min(by_role + without).max(by_role)).unwrap_or(u32::MAX)
 }
 
-/// The parts of a resource with its own script among them; without parts, the script that is nearest.
+/// The resource's parts, including its own `exec` script. Without parts, the innermost `exec` script.
 fn program(section: &Section, layers: &Layers<'_>) -> Program {
     if !section.has_parts {
         return Program::Script(layers.path(Name::Exec).unwrap_or_default());
@@ -315,10 +319,10 @@ fn program(section: &Section, layers: &Layers<'_>) -> Program {
 }
 
 fn resource(section: &Section, layers: &Layers<'_>, file: &Section, cluster: Option<Cluster<'_>>) -> Resource {
-    // With `node` lines the defaults are those of today, otherwise those of 0.3.
+    // Files with `node` lines use the current defaults; other files use those of 0.3.
     let usual = if file.has_lines { SHORT_HEARTBEAT_INTERVAL } else { DEFAULT_HEARTBEAT_INTERVAL };
     let heartbeat_interval = layers.duration(Name::HeartbeatInterval, usual);
-    // Two heartbeats: less than any lease.
+    // Two heartbeats, which is never longer than the lease.
     let timeout = if file.has_lines { DEFAULT_TIMEOUT.min(heartbeat_interval * 2) } else { DEFAULT_TIMEOUT };
     let complaint_count = layers.count(Name::ComplaintCount, DEFAULT_COMPLAINT_COUNT);
     let exec = program(section, layers);
@@ -331,7 +335,7 @@ fn resource(section: &Section, layers: &Layers<'_>, file: &Section, cluster: Opt
     let needs_several = heartbeat_interval.saturating_mul(complaint_count) > complaint_interval;
     let witnesses = if file.has_lines || needs_several { watchers(section, file) } else { 1 };
     let lease = default_lease(heartbeat_interval, complaint_count, witnesses, last_budget);
-    // A `stop` that needs its time makes the lease longer, instead of an error.
+    // A long stop budget extends the default lease instead of causing an error.
     let lease = if file.has_lines { lease.max(last_budget) } else { lease };
     let part = cluster.map(|cluster| cluster.part(section));
     let remotes = part.as_ref().map(|part| part.remotes.clone());
@@ -388,8 +392,8 @@ fn resource(section: &Section, layers: &Layers<'_>, file: &Section, cluster: Opt
     }
 }
 
-/// The sections that speak about one thing on this node, from the one that counts most: of this node in the resource, of
-/// the resource, of this node at the top level, the top level. The parser saw to it that each has only what may stand in it.
+/// The sections that apply on this node, highest precedence first: `on NODE` in the resource, the resource, `on NODE`
+/// at the top level, the top level. The parser has ensured that each contains only settings allowed there.
 pub(super) struct Layers<'a>(pub(super) [Option<&'a Section>; 4]);
 
 impl<'a> Layers<'a> {
@@ -401,18 +405,18 @@ impl<'a> Layers<'a> {
         self.present().find_map(|section| section.setting(name))
     }
 
-    /// What stands in the section of this node in the resource.
+    /// The setting in this node's `on` section of the resource.
     fn own(&self, name: Name) -> Option<&'a Setting> {
         self.0.first().copied().flatten()?.setting(name)
     }
 
-    /// The sections of this node alone.
+    /// Only the `on` sections of this node.
     const fn on_node(&self) -> Self {
         let [own, _, node, _] = self.0;
         Self([own, None, node, None])
     }
 
-    /// The value that counts, if it is of this kind.
+    /// The effective value, if it is of this kind.
     fn get<T>(&self, name: Name, kind: fn(Value) -> Option<T>) -> Option<T> {
         self.find(name)?.value.clone().and_then(kind)
     }

@@ -1,23 +1,25 @@
-//! What stands behind a secret on its line: the rest of the file, or the rest of a secret that should have stood in quotes. Looks at text alone.
+//! Classifies the text after a secret on its line: either more configuration, or the rest of a secret that should have
+//! been quoted.
 
 use super::key::Algorithm;
 use super::params;
 
-/// What stands in place of a secret.
+/// The text shown instead of a secret.
 pub(super) const MASK: &str = "********";
 
-/// How the line goes on.
+/// The kind of text that follows a secret on its line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Rest {
-    /// With nothing that could belong to the secret.
+    /// Nothing that could belong to the secret.
     Separate,
-    /// With a character that touches the secret and ends it, and may have been meant as a part of it.
+    /// A character that directly follows the secret and ends it, but may have been meant as part of it.
     Touches(char),
-    /// With something that has no place there: it was meant as a part of the secret.
+    /// Text that is not valid there, so it was meant as part of the secret.
     OfSecret,
 }
 
-/// `rest`: the line from the end of the secret on; `bare`: the secret has no quotes; `closes_here`: its key began on the same line.
+/// Classifies `rest`, the line after the secret. `bare`: the secret is unquoted. `closes_here`: its key began on the
+/// same line.
 pub(super) fn rest_of(rest: &str, bare: bool, closes_here: bool) -> Rest {
     let mut behind = rest.trim_start();
     let mut closed = false;
@@ -37,16 +39,16 @@ pub(super) fn rest_of(rest: &str, bare: bool, closes_here: bool) -> Rest {
     }
 }
 
-/// Whether a word is `secret`, or was meant so.
+/// Whether a word is `secret` or a typo of it.
 pub(super) fn is_like_secret(word: &str) -> bool {
     const SECRET: &str = "secret";
-    /// Swapped or forgotten letters.
+    /// Tolerated number of swapped or missing letters.
     const SLIPS: usize = 2;
     let length = word.len().abs_diff(SECRET.len());
     length <= SLIPS && strsim::osa_distance(&word.to_ascii_lowercase(), SECRET) <= SLIPS
 }
 
-/// Whether a word was meant as the name of an algorithm: it is one of a known family, whatever its number.
+/// Whether a word looks like an algorithm name: a known family with any number.
 pub(super) fn is_like_algorithm(word: &str) -> bool {
     let family = |name: &str| name.trim_end_matches(|c: char| c.is_ascii_digit() || c == '-').to_ascii_uppercase();
     Algorithm::ALL.iter().any(|known| family(known.as_str()) == family(word))

@@ -1,7 +1,8 @@
-//! What a file says of a resource for all nodes alike, as pairs of names and values: the nodes compare it, to find who runs another file.
+//! The cluster-wide settings of a resource, as name-value pairs. Nodes compare them to detect a peer with a different
+//! configuration.
 //!
-//! Decides what may rightly differ: all that stands inside of `on NODE`, the paths of scripts (systems differ in them), and what is of the
-//! whole daemon. Keys are not in it, nor any hash of them: that they are equal is shown by each connection.
+//! These may legitimately differ and are left out: settings inside `on NODE`, script paths (they vary between systems)
+//! and daemon-wide settings. Keys and their hashes are never included; each connection already proves that they match.
 
 use alloc::borrow::ToOwned as _;
 use alloc::format;
@@ -19,25 +20,26 @@ use super::program::Program;
 use super::words::show_duration;
 use crate::time::Duration;
 
-/// Settings of one resource that are compared; a peer that tells more is not listened to.
+/// The maximum number of compared settings of one resource. Further ones from a peer are ignored.
 pub const MAX_SHARED: usize = 32;
-/// Longer values (lists of friends) are told by a digest: a person would not compare them anyway.
+/// Longer values, such as lists of friends, are sent as a digest. Nobody would compare them by eye anyway.
 const MAX_VALUE: usize = 80;
 
-/// How such a digest begins.
+/// The prefix of a value that was replaced by its digest.
 pub(crate) const DIGEST: &str = "digest ";
-/// By this name the lines of what a resource is made of are compared, together.
+/// The name under which all parts of a resource are compared as one value.
 pub(crate) const PARTS: &str = "parts";
 
 /// Ends the name of a setting that 1.0.0-beta.1 computes or shows differently for the same file. The plain name keeps that release's value, so
 /// that a mixed cluster reports no false difference. Nodes that both send the revised name compare it instead.
 const REVISED: &str = ".2";
 
-/// The settings and their values, in a fixed order, each followed by `END`. One text, which its copies share: a daemon keeps it for each resource and each node.
+/// Names and values in a fixed order, each followed by `END`. Clones share one string, because a daemon stores this for
+/// each resource and node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Shared(Arc<str>);
 
-/// No name and no value has it.
+/// The terminator. No name or value contains it.
 const END: &str = "\0";
 
 impl Shared {
@@ -46,8 +48,8 @@ impl Shared {
         Self(words.collect::<String>().into())
     }
 
-    /// Those of a resource in which no section `on NODE` was looked at. `follows`: what is another thing on each node, and not compared.
-    /// `beta_lease`: the lease that 1.0.0-beta.1 derives from the same file.
+    /// The settings of a resource that was resolved without `on NODE` sections. `follows` selects settings that differ
+    /// per node and are not compared. `beta_lease`: the lease that 1.0.0-beta.1 derives from the same file.
     pub(super) fn of(resource: &Resource, beta_lease: Duration, follows: impl Fn(Name) -> bool) -> Self {
         let counted = PARAMETERS.iter().filter(|parameter| is_counted(parameter) && !follows(parameter.name));
         let mut pairs: Vec<(String, String)> = counted
@@ -74,20 +76,21 @@ impl Shared {
         Self::new(pairs)
     }
 
-    /// Those that another node has told of. What could not be a name or a value is left out.
+    /// The settings received from a peer. Names and values that are too long or contain control characters are dropped.
     pub fn told(pairs: impl IntoIterator<Item = (String, String)>) -> Self {
         let is_sound = |text: &str| text.len() <= MAX_VALUE && !text.contains(char::is_control);
         let sound = pairs.into_iter().filter(|(name, value)| is_sound(name) && is_sound(value));
         Self::new(sound.take(MAX_SHARED))
     }
 
-    /// All of them.
+    /// All name-value pairs.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
         let mut words = self.0.split(END);
         core::iter::from_fn(move || words.next().zip(words.next()))
     }
 
-    /// Those that differ: the name, the value here and the value there. What only one side knows, being of another version, is not counted.
+    /// The settings that differ: name, local value and peer's value. Settings that only one side knows, because
+    /// versions differ, are ignored.
     pub fn differences<'a>(&'a self, there: &'a Self) -> impl Iterator<Item = (&'a str, &'a str, &'a str)> {
         self.iter().filter_map(move |(name, here)| {
             let (_, theirs) = there.iter().find(|(known, _)| *known == name)?;
@@ -102,8 +105,8 @@ impl Shared {
     }
 }
 
-/// Whether all files should say the same: whatever may be said of a resource and of one node in it, but for paths and the locale of scripts. Its parts and its nodes are compared
-/// together.
+/// Whether a parameter must be equal on all nodes: any that is allowed both in a resource and in its `on` sections,
+/// except paths and `inherit_locale`. Parts and nodes are compared separately, each as one value.
 pub(super) fn is_counted(parameter: &Parameter) -> bool {
     parameter.is_allowed(Place::Resource)
         && parameter.is_allowed(Place::ResourceNode)

@@ -1,7 +1,7 @@
-//! Tokens -> a tree of sections and settings with spans. Decides what belongs to what and reports every error of form
-//! and of value, each mistake once. Knows nothing of inheritance or of the node it runs on.
+//! Parses tokens into a tree of sections and settings with spans. Reports each syntax error and invalid value once.
+//! Knows nothing about inheritance or the local node.
 //!
-//! It reads without recursion: sections nest three deep at most, because the table of parameters allows no more.
+//! The parser is not recursive. Sections nest at most three deep, because the parameter table allows no more.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -23,16 +23,16 @@ mod alpha;
 mod misread;
 mod part;
 
-/// A part of the file: the whole, or a keyword with what stands in its braces.
+/// The whole file, or a keyword with the contents of its braces.
 #[derive(Debug, Default)]
 pub(super) struct Section {
     pub(super) place: Place,
-    /// The keyword; 0..0 for the whole file.
+    /// The span of the keyword; 0..0 for the whole file.
     pub(super) keyword: Range<usize>,
-    /// The name, empty where there is none, and where it stands.
+    /// The section name; empty if there is none.
     pub(super) name: String,
     pub(super) name_span: Range<usize>,
-    /// Each parameter once.
+    /// The settings, at most one for each parameter.
     pub(super) settings: Vec<Setting>,
     /// The `on` sections inside, in the order of the file.
     pub(super) node_sections: Vec<Section>,
@@ -40,17 +40,17 @@ pub(super) struct Section {
     pub(super) resources: Vec<Section>,
     /// The keys inside, in the order of the file.
     pub(super) keys: Vec<Section>,
-    /// What stands in lines for nodes, in their order.
+    /// The `node` and `witness` lines, in order.
     pub(super) lines: Vec<NodeLine>,
-    /// There is such a line, perhaps a faulty one.
+    /// There is at least one `node` or `witness` line, possibly an invalid one.
     pub(super) has_lines: bool,
-    /// What the resource is made of but scripts, in the order of the file.
+    /// The parts of the resource, except scripts, in file order.
     pub(super) parts: Vec<PartLine>,
-    /// There is such a part, perhaps a faulty one.
+    /// There is at least one part line, possibly an invalid one.
     pub(super) has_parts: bool,
-    /// Something here was not understood, so that nothing can be said about what is missing.
+    /// Something in this section could not be parsed, so missing settings are not reported.
     pub(super) damaged: bool,
-    /// Where its brace was opened; `None` when that brace is missing.
+    /// The span of the opening brace; `None` if it is missing.
     brace: Option<Range<usize>>,
 }
 
@@ -59,7 +59,7 @@ pub(super) struct Section {
 pub(super) struct Setting {
     pub(super) parameter: &'static Parameter,
     pub(super) span: Range<usize>,
-    /// `None`: it is faulty, which was reported.
+    /// `None` if the value is invalid, which has been reported.
     pub(super) value: Option<Value>,
 }
 
@@ -75,13 +75,13 @@ impl Section {
     }
 }
 
-/// The same for those who look for something in files that are not loaded here: what is wrong with them is told by who does.
+/// Parses the files and discards all problems, for callers that only look something up.
 pub(super) fn tree(files: &Files) -> Section {
     let joined = files.join();
     parse(&joined, &mut Problems::new(&joined.text, &[]))
 }
 
-/// Reads all files. Where secrets may stand is hidden among the problems.
+/// Parses all files. Ranges that may contain secrets are marked as hidden in `problems`.
 pub(super) fn parse(files: &Joined, problems: &mut Problems) -> Section {
     let mut as_alpha = problems.clone();
     let file = parse_with(files, problems, false);
@@ -117,17 +117,18 @@ fn parse_with(files: &Joined, problems: &mut Problems, later_keywords_are_hosts:
 struct Parser<'t, 'p> {
     files: &'t Joined,
     text: &'t str,
-    /// Of the file that is being read.
+    /// The tokens of the current file.
     tokens: Peekable<Lexer<'t>>,
-    /// What is read on when that has ended, the next one last: other files of an `include`, and the file in which it stands.
+    /// A stack of files to continue with after the current one: the other files of an `include`, and the including
+    /// file.
     includers: Vec<Peekable<Lexer<'t>>>,
     problems: &'p mut Problems,
     top: Section,
-    /// The sections whose closing brace is still to come, the innermost last.
+    /// The sections that are not yet closed, innermost last.
     open: Vec<Section>,
-    /// A brace is missing and that has been told: what follows from it is not told again.
+    /// A missing brace has been reported, so follow-up errors are suppressed.
     braces_are_lost: bool,
-    /// The last token was the word `secret`, or was meant so.
+    /// The last token was the word `secret` or a typo of it.
     after_secret: bool,
     /// Where a list was ended by what is probably a misspelt keyword.
     list_ended_at: Option<usize>,
@@ -173,7 +174,7 @@ impl<'t> Parser<'t, '_> {
         }
     }
 
-    /// What begins with a bare word where a parameter is expected.
+    /// Parses a statement that begins with an unquoted word.
     fn statement(&mut self, token: &Token) {
         let place = self.place();
         let word = raw(self.text, token);
@@ -188,7 +189,7 @@ impl<'t> Parser<'t, '_> {
             };
             self.problems.report(token.span.clone(), &problem);
         }
-        // A misspelt parameter is read on as the one that was meant, so that its values cause no further errors.
+        // Parse a misspelt parameter as the suggested one, so that its values cause no further errors.
         match meant {
             None => {
                 self.hide_in_key(token);
@@ -216,7 +217,7 @@ impl<'t> Parser<'t, '_> {
         }
     }
 
-    /// The name and the addresses of a node.
+    /// Parses the name and addresses of a `node` or `witness` line.
     fn node_line(&mut self, parameter: &'static Parameter, token: &Token) {
         self.current().has_lines = true;
         let mut words = Vec::new();
@@ -245,7 +246,7 @@ impl<'t> Parser<'t, '_> {
         }
     }
 
-    /// Goes on with the files that are included here, and then behind this place.
+    /// Parses an `include`. Parsing continues with the included files and then returns here.
     fn include(&mut self, parameter: &'static Parameter, token: &Token) {
         let Some(path) = self.next_if(|next, _| next.is_word() && !next.first_on_line) else {
             return self.problems.report(token.span.clone(), &Problem::NoValue { parameter, next: None });
@@ -267,13 +268,13 @@ impl<'t> Parser<'t, '_> {
                 self.includers.extend(files);
             }
             Some(Err(why)) => self.problems.report(path.span, &Problem::CannotInclude { path: &text, why }),
-            // Where this begins no statement for whoever has looked for files, a brace is missing before it.
+            // The scan for includes did not see this as a top-level statement, because a brace is missing before it.
             None if self.braces_are_lost => {}
             None => self.problems.report(path.span, &Problem::NothingToInclude),
         }
     }
 
-    /// A parameter with its values.
+    /// Parses a parameter with its values.
     fn setting(&mut self, parameter: &'static Parameter, token: &Token) {
         let most = if parameter.kind.is_list() { usize::MAX } else { 1 };
         let mut words = Vec::new();
@@ -284,7 +285,7 @@ impl<'t> Parser<'t, '_> {
         {
             given += 1;
             last = item.span.clone();
-            // A string without its end may have swallowed a secret, and what is no algorithm may be one.
+            // An unterminated string may contain a secret, and an unknown algorithm name may be one.
             let may_be_secret = match parameter.name {
                 Name::Secret => true,
                 Name::Algorithm => !secret::is_like_algorithm(&item.text(self.text)),
@@ -319,7 +320,8 @@ impl<'t> Parser<'t, '_> {
         self.set(Setting { parameter, span: token.span.clone(), value });
     }
 
-    /// What stands behind the one value of a parameter on the same line; it is told if all was well before.
+    /// Consumes extra values after the single value of a parameter on the same line. Reports the first one if `tell` is
+    /// set.
     fn extra_values(&mut self, parameter: &'static Parameter, mut tell: bool) {
         let place = self.place();
         let mut found = false;
@@ -328,7 +330,7 @@ impl<'t> Parser<'t, '_> {
                 && match next.kind {
                     Lexeme::Open => found,
                     Lexeme::Close => false,
-                    // One value is enough: what follows may be any parameter that may stand here.
+                    // The parameter has its value, so the next word may be any parameter that is allowed here.
                     Lexeme::Word => {
                         params::find_next(word, true, place).or_else(|| params::suggest(word, place)).is_none()
                     }
@@ -349,8 +351,8 @@ impl<'t> Parser<'t, '_> {
         }
     }
 
-    /// What stands on the line behind a secret, or behind the word for it: without quotes, a secret may have gone on there. It is told if all
-    /// was well before.
+    /// Checks the rest of the line after a secret or its keyword, where an unquoted secret may have continued. Reports
+    /// a problem only if `tell` is set.
     fn rest_of_secret(&mut self, secret: Range<usize>, tell: bool) {
         let line_end = self.problems.line_end(secret.end);
         let rest = self.text.get(secret.end..line_end).unwrap_or_default();
@@ -394,7 +396,7 @@ impl<'t> Parser<'t, '_> {
         }
     }
 
-    /// A section from its name to its opening brace.
+    /// Parses a section header, from the name to the opening brace.
     fn section(&mut self, parameter: &'static Parameter, named: bool, token: &Token) {
         let Some(place) = self.place().inside(parameter.name) else { return };
         let (keyword, name_span) = (token.span.clone(), token.span.clone());
@@ -411,7 +413,8 @@ impl<'t> Parser<'t, '_> {
         }
     }
 
-    /// The name. Without a good one the section is read, but nothing can be said of what it lacks.
+    /// Parses the section name. Without a valid name the section is still parsed, but missing settings are not
+    /// reported.
     fn name(&mut self, parameter: &'static Parameter, section: &mut Section) {
         let is_name = |next: &Token, _: &str| !matches!(next.kind, Lexeme::Open | Lexeme::Close);
         if let Some(name) = self.next_if(is_name) {
@@ -433,7 +436,7 @@ impl<'t> Parser<'t, '_> {
         self.current().damaged |= section.damaged;
     }
 
-    /// The opening brace. When it is missing, the section is read as though it were there.
+    /// Parses the opening brace. If it is missing, parsing continues as if it were there.
     fn opening_brace(&mut self, section: &mut Section) -> Option<Range<usize>> {
         let is_open = |next: &Token, _: &str| next.kind == Lexeme::Open;
         if let Some(brace) = self.next_if(is_open) {
@@ -453,7 +456,7 @@ impl<'t> Parser<'t, '_> {
             }
         }
         let brace = self.next_if(is_open).map(|brace| brace.span);
-        // A name that is missing or faulty was told, and may have swallowed the brace.
+        // A missing or invalid name has already been reported, and may have consumed the brace.
         if is_key || !section.name.is_empty() {
             let name_has_blanks = brace.is_some() && !is_key;
             self.lost(section.name_span.clone(), &Problem::MissingOpen { name_has_blanks });
@@ -463,7 +466,7 @@ impl<'t> Parser<'t, '_> {
         brace
     }
 
-    /// Closes what stands in the way of a section that can only be further out: its closing brace is missing.
+    /// Closes open sections until `parameter` is allowed, and reports the missing closing brace.
     fn close_missing(&mut self, parameter: &'static Parameter, token: &Token) {
         let mut is_told = false;
         while self.place().inside(parameter.name).is_none() {
@@ -497,7 +500,7 @@ impl<'t> Parser<'t, '_> {
         }
     }
 
-    /// Puts a section that is complete into the one around it.
+    /// Adds a finished section to its parent.
     fn attach(&mut self, section: Section) {
         let around = self.current();
         let list = match section.place {
@@ -508,7 +511,7 @@ impl<'t> Parser<'t, '_> {
         list.push(section);
     }
 
-    /// Goes on to what is probably the next parameter or the end of the section.
+    /// Skips to the probable next parameter or to the end of the section.
     fn skip_statement(&mut self) {
         while self.next_keyword().is_none()
             && let Some(next) = self.tokens.peek()
@@ -530,7 +533,7 @@ impl<'t> Parser<'t, '_> {
         }
     }
 
-    /// Goes on behind the brace that closes one that was just opened, and should not have been.
+    /// Skips past the closing brace that matches an unexpected opening brace.
     fn skip_block(&mut self) {
         let mut depth = 1_usize;
         while depth > 0 {
@@ -555,7 +558,7 @@ impl<'t> Parser<'t, '_> {
 
     fn next(&mut self) -> Option<Token> {
         let token = self.tokens.next()?;
-        // Wherever it stands, and whatever follows: a line with a secret on it may be quoted for another reason.
+        // Mask secrets wherever they appear: their line may be quoted for an unrelated error.
         let word = raw(self.text, &token);
         let is_keyword = self.keyword(&token).is_some();
         if self.after_secret && !is_keyword && !matches!(token.kind, Lexeme::Open | Lexeme::Close) {
@@ -570,14 +573,14 @@ impl<'t> Parser<'t, '_> {
         Some(token)
     }
 
-    /// The next token if it can be a value: no brace, no keyword but one that this parameter takes, and no line of its own that
-    /// looks like a misspelt one.
+    /// Takes the next token if it can be a value. Excluded are braces, keywords that this parameter does not accept,
+    /// and a word at the start of a line that looks like a misspelt keyword.
     fn next_value(&mut self, parameter: &Parameter) -> Option<Token> {
         let place = self.place();
         if self.later_keywords_are_hosts && self.next_is_alpha_host(parameter) {
             return self.next();
         }
-        // In a list with a host in each line there may be one that is called so.
+        // A contextual keyword alone on a line may be a host name in a list.
         let is_keyword = self.next_keyword().is_some_and(|keyword| !(keyword.is_late && self.next_is_alone()));
         let next = self.tokens.peek()?;
         let word = raw(self.text, next);
@@ -606,19 +609,19 @@ impl<'t> Parser<'t, '_> {
         tokens.next().is_none_or(|next| next.first_on_line || next.kind == Lexeme::Close)
     }
 
-    /// The parameter that a token begins which stands behind others.
+    /// The parameter that `token` begins, given that it follows other tokens.
     fn keyword(&self, token: &Token) -> Option<&'static Parameter> {
         let is_word = token.kind == Lexeme::Word;
         params::find_next(raw(self.text, token), token.first_on_line, self.place()).filter(|_| is_word)
     }
 
-    /// That which the next token begins.
+    /// The parameter that the next token begins.
     fn next_keyword(&mut self) -> Option<&'static Parameter> {
         let next = self.tokens.peek()?.clone();
         self.keyword(&next)
     }
 
-    /// Tells the fault of a token; whether it has one.
+    /// Reports the token's lexical error, if any. Returns whether it has one.
     fn fault(&mut self, token: &Token) -> bool {
         let Lexeme::Faulty(fault, span) = &token.kind else { return false };
         let is_secret = self.problems.is_hidden(&token.span);
@@ -631,7 +634,7 @@ impl<'t> Parser<'t, '_> {
         true
     }
 
-    /// Reports what makes it impossible to say what is missing in this section.
+    /// Reports a problem and marks the current section as damaged.
     fn lost(&mut self, span: Range<usize>, problem: &Problem<'_>) {
         self.problems.report(span, problem);
         self.current().damaged = true;
@@ -652,12 +655,12 @@ impl<'t> Parser<'t, '_> {
     }
 }
 
-/// A token as it stands in the text.
+/// The source text of a token.
 fn raw<'t>(text: &'t str, token: &Token) -> &'t str {
     text.get(token.span.clone()).unwrap_or_default()
 }
 
-/// Letters, and what joins them: no address, number or path.
+/// Whether a word has only letters, `_` and `-`, so that it is not an address, number or path.
 fn looks_like_keyword(word: &str) -> bool {
     word.chars().all(|c| c.is_ascii_alphabetic() || matches!(c, '_' | '-'))
 }

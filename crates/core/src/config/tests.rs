@@ -1,4 +1,5 @@
-//! The configuration as a whole: every message, inheritance, recorded files, and what holds for any text.
+//! Tests of configuration loading as a whole: every message, inheritance, recorded files, and properties that hold for
+//! any text.
 
 extern crate std;
 
@@ -9,8 +10,8 @@ use alloc::string::ToString as _;
 use proptest::collection::vec;
 use proptest::prelude::*;
 
-/// Cases of `=== title`, the text of a file, `---` and what is said about it on node `a`, or
-/// on the one that the title names behind an `@`.
+/// Golden cases: `=== title`, the file text, `---` and the expected diagnostics. The node is `a`, or the name after `@`
+/// in the title.
 const MESSAGES: &str = include_str!("messages.txt");
 
 fn node(name: &str) -> NodeName {
@@ -25,7 +26,7 @@ fn rendered(text: &str, name: &str) -> String {
     lines.join("")
 }
 
-/// After a message was changed on purpose: BLESS=1 cargo test -p hastmon-core config, then read the difference.
+/// After changing a message on purpose, run `BLESS=1 cargo test -p hastmon-core config` and review the diff.
 #[test]
 fn every_message_is_worded_and_placed_as_recorded() {
     let mut actual = String::new();
@@ -44,7 +45,7 @@ fn every_message_is_worded_and_placed_as_recorded() {
     }
 }
 
-/// The only configuration in a text without errors.
+/// Loads a text that must have no diagnostics.
 fn config_of(text: &str, name: &str) -> Config {
     let outcome = load(text, &node(name));
     assert_eq!(outcome.diagnostics, [], "{text}");
@@ -125,7 +126,7 @@ resource r {
     );
 }
 
-/// The resource in a file with these settings around it, and what is said about them.
+/// Loads one resource with these top-level settings. Returns it and the diagnostic messages.
 fn timed(settings: &str) -> (Resource, Vec<String>) {
     let outcome = load(&format!("{settings}\nresource r {{ exec /x on a {{ remote b }} }}"), &node("a"));
     let told = outcome.diagnostics.into_iter().map(|found| found.message).collect();
@@ -146,7 +147,7 @@ fn lease_and_stop_timeout_follow_the_heartbeat() {
         let (resource, told) = timed(settings);
         assert_eq!(resource.lease, Duration::from_millis(lease_ms), "{settings}");
         assert_eq!(resource.stop_timeout, Duration::from_millis(stop_ms), "{settings}");
-        // `timeout` is 5 s.
+        // The default `timeout` of 5 s causes a warning when the lease is 4 s.
         assert_eq!(told.len(), usize::from(lease_ms == 4_000), "{settings}: {told:?}");
     }
 }
@@ -212,7 +213,7 @@ fn a_heartbeat_of_a_part_of_a_second_is_shown_as_it_was_written() {
     assert_eq!(load(&dump, &node("a")).config.map(unshared), Some(unshared(config)));
 }
 
-/// A dump says of this node alone what it means: what its file says for all nodes cannot be told from it.
+/// Clears the fields derived from the whole file, which a dump of one node cannot reproduce.
 fn unshared(mut config: Config) -> Config {
     for resource in &mut config.resources {
         (resource.shared, resource.called) = (Shared::default(), Vec::new());
@@ -254,7 +255,7 @@ fn what_tells_of_events_is_set_where_it_may_be_and_a_metrics_address_is_checked(
     assert!(told.contains("is not an address") && told.contains("without a port it is 9458"), "{told}");
 }
 
-/// A file for node `a` in which a parameter is set in some places, to the value of each, and nothing else that matters.
+/// A minimal file for node `a` that sets a parameter to the given value in each given scope.
 fn file_with(parameter: &Parameter, values: &[(Place, String)], inner_first: bool) -> String {
     let set = |place| {
         let value = values.iter().find(|(set, _)| *set == place);
@@ -279,7 +280,7 @@ fn file_with(parameter: &Parameter, values: &[(Place, String)], inner_first: boo
     }
 }
 
-/// A different value for each of the four places, as the dump writes it.
+/// A different value for each of the four scopes, as the dump writes it.
 fn sample(kind: Kind, index: usize) -> String {
     match kind {
         Kind::Path => format!("/script{index}"),
@@ -474,7 +475,7 @@ fn the_worker_gets_its_resource_whole() {
     assert!(!format!("{config:?}").contains("s3cret"));
 }
 
-/// The configuration as it is when its secrets are masked.
+/// The configuration with its secrets masked.
 fn masked(mut config: Config) -> Config {
     for key in config.resources.iter_mut().filter_map(|resource| resource.key.as_mut()) {
         key.secret = Secret::new(String::from("********").into());
@@ -482,7 +483,7 @@ fn masked(mut config: Config) -> Config {
     config
 }
 
-/// A string in quotes that says something, and in which anything may stand.
+/// A non-empty quoted string with arbitrary contents.
 fn any_string() -> impl Strategy<Value = String> {
     r#"([^"\\\p{C}]|\\"|\\\\){1,20}"#.prop_map(|text| format!("\"{text}\""))
 }
@@ -491,12 +492,12 @@ fn any_value(parameter: &Parameter) -> BoxedStrategy<String> {
     let address =
         prop_oneof!["(tcp4?://)?h[a-z]{1,5}(:[1-9][0-9]{0,3})?", "tcp6://\\[::[1-9a-f]\\]", "\"(exec|on|key)\""];
     match parameter.kind {
-        // Whatever the others are, a lease must not be too short nor too long.
+        // The lease must be in range whatever the other values are.
         Kind::Duration { .. } if parameter.name == Name::Lease => "2[0-3]h|2[0-9]{3}m".boxed(),
         Kind::Duration { .. } if parameter.name == Name::HeartbeatInterval => {
             "[1-9][0-9]?(\\.5)?(s|m)?|[1-9][0-9]{1,6}ms".boxed()
         }
-        // It must not be longer than the shortest lease.
+        // The stop budget must not exceed the shortest lease.
         Kind::Duration { .. } if matches!(parameter.name, Name::StopTimeout | Name::KillTimeout) => {
             "1?[1-9]ms|20ms".boxed()
         }
@@ -526,23 +527,23 @@ fn any_value(parameter: &Parameter) -> BoxedStrategy<String> {
         }
         Kind::Algorithm => proptest::sample::select(&Algorithm::ALL[..]).prop_map(|name| name.to_string()).boxed(),
         Kind::Secret => any_string().boxed(),
-        // Each name has a form of its own: `program` tries them.
+        // Each part has its own syntax, which the tests in `program` cover.
         Kind::Section { .. } | Kind::Node | Kind::Names | Kind::Include | Kind::Part => Just(String::new()).boxed(),
     }
 }
 
-/// Has no value, or one that means something beside `node` lines alone.
+/// Whether a parameter has no simple value, or is only valid with `node` lines.
 fn is_of_lines(parameter: &Parameter) -> bool {
     let is_of_lines = matches!(parameter.name, Name::Node | Name::Witness | Name::Nodes | Name::Failback);
     is_of_lines || matches!(parameter.kind, Kind::Section { .. } | Kind::Include | Kind::Part)
 }
 
-/// Some of the parameters that may stand in a place, and all of those that must.
+/// A random subset of the parameters allowed in a scope, always including `needed`.
 fn any_settings(place: Place, needed: &'static [Name]) -> impl Strategy<Value = String> {
     let allowed = PARAMETERS
         .iter()
         .filter(|parameter| parameter.is_allowed(place) && !is_of_lines(parameter))
-        // A `key` may stand beside.
+        // `secret` would conflict with a `key` in the same section.
         .filter(|parameter| place == Place::Key || parameter.name != Name::Secret);
     let lines: Vec<_> = allowed
         .map(|parameter| {
@@ -585,7 +586,7 @@ fn any_file() -> impl Strategy<Value = String> {
         .prop_map(|(settings, key, a, b, resources)| [resources, settings, key, a, b].concat())
 }
 
-/// Pieces of files in any order.
+/// Random sequences of configuration fragments.
 fn any_soup(strings: bool) -> impl Strategy<Value = String> {
     let mut pieces: Vec<&str> = PARAMETERS.iter().map(|parameter| parameter.word).collect();
     pieces.extend([
@@ -615,7 +616,7 @@ fn any_soup(strings: bool) -> impl Strategy<Value = String> {
         .prop_map(|pieces| pieces.into_iter().map(|(piece, blank)| [piece, blank].concat()).collect())
 }
 
-/// What holds for any text.
+/// Checks the properties that hold for any text, and returns its rendered diagnostics.
 fn check_any(text: &str) -> String {
     let outcome = load(text, &node("a"));
     for diagnostic in &outcome.diagnostics {

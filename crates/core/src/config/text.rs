@@ -1,21 +1,20 @@
-//! Bytes -> text, as people save files: with a byte order mark or without, in UTF-8 or UTF-16, with the line ends of any system. Its lines and
-//! columns are those that an editor shows. Decides nothing of what the text means, and refuses nothing: what is no text is marked, and matters
-//! outside of comments alone.
+//! Decodes file bytes into text: UTF-8 or UTF-16, with or without a byte order mark, with any system's line endings.
+//! Lines and columns match those in an editor. Decoding never fails: invalid bytes are replaced by a marker, which is
+//! an error only outside of comments.
 
 use alloc::string::String;
 
 use zeroize::Zeroizing;
 
-/// Stands in a text for bytes that were none. It is one of the code points that Unicode leaves to programs for their own use, and never
-/// gives to a character.
+/// The marker for invalid bytes. It is a Unicode noncharacter, reserved for internal use by programs.
 pub(super) const NOT_TEXT: char = '\u{fdd0}';
-/// At the start of a file it says how it is encoded; at the start of a later line it was, before two files became one.
+/// Indicates the encoding at the start of a file. It appears at the start of a later line if files were concatenated.
 const BYTE_ORDER_MARK: char = '\u{feff}';
 
 /// The text of a file, with `\n` at the end of each line. It may hold secrets, and is wiped when dropped.
 pub fn decode(bytes: &[u8]) -> Zeroizing<String> {
     match *bytes {
-        // A text does not begin with a NUL, nor has it one behind its first letter: that is UTF-16 which does not say so.
+        // A NUL in the first two bytes indicates UTF-16 without a byte order mark.
         [0xff, 0xfe, ..] | [1..=0x7f, 0, ..] => clean(utf16(bytes, u16::from_le_bytes)),
         [0xfe, 0xff, ..] | [0, 1..=0x7f, ..] => clean(utf16(bytes, u16::from_be_bytes)),
         _ => clean(utf8(bytes)),
@@ -30,17 +29,17 @@ fn utf8(bytes: &[u8]) -> impl Iterator<Item = char> + Clone {
 }
 
 fn utf16(bytes: &[u8], number: fn([u8; 2]) -> u16) -> impl Iterator<Item = char> + Clone {
-    // Half a unit, at the end of a file that was cut off, becomes half a pair: no text either.
+    // An odd byte at the end of a truncated file becomes a lone surrogate, which is invalid too.
     const HALF_A_PAIR: u16 = 0xd800;
     let units = bytes.chunks(2).map(move |unit| unit.try_into().map_or(HALF_A_PAIR, number));
     char::decode_utf16(units).map(|character| character.unwrap_or(NOT_TEXT))
 }
 
-/// Makes one `\n` of each line end and leaves out the byte order marks. A carriage return ends a line if it stands before a newline, or if
-/// there is no newline at all.
+/// Converts each line ending to `\n` and drops byte order marks. A carriage return ends a line if a newline follows it,
+/// or if the text has no newlines at all.
 fn clean(characters: impl Iterator<Item = char> + Clone) -> Zeroizing<String> {
     let has_newlines = characters.clone().any(|character| character == '\n');
-    // All of its room at once: a secret leaves no copies behind by growing.
+    // Allocate the full capacity at once: reallocation would leave copies of secrets in memory.
     let mut text = Zeroizing::new(String::with_capacity(characters.clone().map(char::len_utf8).sum()));
     let mut characters = characters.peekable();
     while let Some(character) = characters.next() {

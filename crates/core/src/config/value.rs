@@ -1,5 +1,4 @@
-//! Words -> the value of one parameter. Decides whether a value is of the right kind and in its range.
-//! Never looks at other parameters.
+//! Parses the value of one parameter and checks its kind and range. Never looks at other parameters.
 
 use alloc::borrow::Cow;
 use alloc::borrow::ToOwned as _;
@@ -27,7 +26,7 @@ pub(super) struct NodeLine {
     pub(super) name: String,
     pub(super) name_span: Range<usize>,
     pub(super) address: Address,
-    /// Where each of its addresses stands.
+    /// The span of each address.
     pub(super) ways: Vec<Range<usize>>,
 }
 
@@ -41,7 +40,7 @@ pub(super) struct Word<'t> {
 /// A value that is valid by itself.
 #[derive(Clone, Debug, strum::EnumTryAs)]
 pub(super) enum Value {
-    /// Of a script, a directory, or the control socket.
+    /// The path of a script, a directory or the control socket.
     Path(String),
     Address(Address),
     Addresses(Vec<Address>),
@@ -57,11 +56,11 @@ pub(super) enum Value {
     StopFailure(StopFailure),
     Algorithm(Algorithm),
     Secret(Secret),
-    /// Of nodes, and where each stands.
+    /// Node names with their spans.
     Names(Vec<(String, Range<usize>)>),
 }
 
-/// Reads the value of a parameter. What is wrong is reported; `None` then.
+/// Parses the value of a parameter. Reports the problem and returns `None` if it is invalid.
 pub(super) fn parse(parameter: &'static Parameter, words: Vec<Word<'_>>, problems: &mut Problems) -> Option<Value> {
     if let Kind::Addresses { most } = parameter.kind {
         return addresses(parameter.word, most, &words, problems).map(Value::Addresses);
@@ -101,7 +100,7 @@ pub(super) fn parse(parameter: &'static Parameter, words: Vec<Word<'_>>, problem
     value.map_err(|problem| problems.report(span, &problem)).ok()
 }
 
-/// Reads what stands behind `node` or `witness`. What is wrong is reported; `None` then.
+/// Parses the values of a `node` or `witness` line. Reports the problem and returns `None` if they are invalid.
 pub(super) fn node_line(
     parameter: &'static Parameter,
     span: Range<usize>,
@@ -117,7 +116,7 @@ pub(super) fn node_line(
         problems.report(name.span, &Problem::EmptyName);
         return None;
     }
-    // An address that looks like one cannot be the name of a host.
+    // A literal IP address cannot be the node's name.
     if name.text.parse::<Address>().is_ok_and(|address| matches!(address.host, Host::Ip(_))) {
         problems.report(name.span, &Problem::AddressFirst { parameter });
         return None;
@@ -137,7 +136,7 @@ pub(super) fn node_line(
     })
 }
 
-/// The addresses of a node, and where each of them stands.
+/// Parses the addresses of a node and returns them with their spans.
 fn ways(name: &Word<'_>, words: Vec<Word<'_>>, problems: &mut Problems) -> Option<(Address, Vec<Range<usize>>)> {
     let mut found: Option<Address> = None;
     let mut spans = Vec::new();
@@ -194,12 +193,12 @@ fn control(text: &str) -> Result<String, Problem<'_>> {
     }
 }
 
-/// Of one node, which may have several.
+/// Parses the addresses of one node, joined with `+`.
 fn address(text: &str) -> Result<Address, Problem<'_>> {
     text.parse().map_err(|error| Problem::Address { word: text, error })
 }
 
-/// One alone.
+/// Parses exactly one address.
 fn single_address(text: &str) -> Result<Address, Problem<'_>> {
     Address::single(text).map_err(|error| Problem::Address { word: text, error })
 }
@@ -220,7 +219,7 @@ fn device(text: &str) -> Result<Option<String>, Problem<'_>> {
     Ok(is_on.then(|| HARDWARE_WATCHDOG.to_owned()))
 }
 
-/// A list of addresses, each once; `none`, which the table allows where it means something, is an empty one.
+/// Parses a list of addresses and drops duplicates. `remote none` is the empty list.
 fn addresses(word: &'static str, most: usize, words: &[Word<'_>], problems: &mut Problems) -> Option<Vec<Address>> {
     let is_none = |item: &Word<'_>| word == "remote" && item.text == "none";
     if let Some(none) = words.iter().find(|item| is_none(item)) {
@@ -254,7 +253,7 @@ fn out_of_range<'t>(word: &'static str, least: impl ToString, most: impl ToStrin
     Problem::OutOfRange { word, least: least.to_string(), most: most.to_string() }
 }
 
-/// A whole number; the inner error is one that does not fit in 64 bits.
+/// Parses an integer; `Ok(None)` if it does not fit in 64 bits.
 fn whole_number(text: &str) -> Result<Option<i64>, Problem<'_>> {
     let digits = text.strip_prefix('-').unwrap_or(text);
     if digits.is_empty() || !digits.bytes().all(|byte| byte.is_ascii_digit()) {
@@ -263,7 +262,7 @@ fn whole_number(text: &str) -> Result<Option<i64>, Problem<'_>> {
     Ok(text.parse().ok())
 }
 
-/// `65536`, `512k`, `16M`, `1G`, in either case; 0 is none at all.
+/// Parses `65536`, `512k`, `16M` or `1G`, in either case. 0 is always allowed and means none.
 fn size<'t>(word: &'static str, text: &'t str, least: u64, most: u64) -> Result<u64, Problem<'t>> {
     let (number, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len()));
     let shift = match unit {
@@ -302,7 +301,7 @@ fn weight<'t>(word: &'static str, text: &'t str) -> Result<i32, Problem<'t>> {
     number.ok_or_else(|| out_of_range(word, -MAX_WEIGHT, MAX_WEIGHT))
 }
 
-/// `5`, `500ms`, `1.5s`, `2m`, `1h`: exact to the millisecond.
+/// Parses `5`, `500ms`, `1.5s`, `2m` or `1h`. The value must be a whole number of milliseconds.
 fn duration<'t>(word: &'static str, text: &'t str, least: Duration) -> Result<Duration, Problem<'t>> {
     let out_of_range = || out_of_range(word, show_duration(least), show_duration(MAX_DURATION));
     let (number, unit) = text.split_at(text.find(|c: char| c != '.' && !c.is_ascii_digit()).unwrap_or(text.len()));
@@ -324,7 +323,7 @@ fn duration<'t>(word: &'static str, text: &'t str, least: Duration) -> Result<Du
     };
     let whole_ms = whole.parse::<u64>().ok().and_then(|whole| whole.checked_mul(unit_ms)).ok_or_else(out_of_range)?;
     let fraction = fraction.trim_end_matches('0');
-    // An hour has 3.6e6 ms, so that no fraction of more digits than seven is a whole number of them.
+    // An hour has 3.6e6 ms, so a fraction with more than seven digits is never a whole number of milliseconds.
     let scale = u32::try_from(fraction.len()).ok().filter(|digits| *digits <= 9).map(|digits| 10_u64.pow(digits));
     let parts = if fraction.is_empty() { Some(0) } else { fraction.parse::<u64>().ok() };
     let (Some(scale), Some(parts)) = (scale, parts) else { return Err(Problem::TooFine(text)) };

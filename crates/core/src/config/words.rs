@@ -1,4 +1,4 @@
-//! Values in the words of the file, for messages and for files that are written.
+//! Formats values in configuration syntax, for messages and generated files.
 
 use alloc::borrow::Cow;
 use alloc::format;
@@ -9,7 +9,7 @@ use super::params::{self, Place};
 use super::text::NOT_TEXT;
 use crate::time::Duration;
 
-/// A word as it has to be written to be read as a value.
+/// Quotes a word if that is needed for it to be parsed as a value.
 pub fn quote(word: &str) -> Cow<'_, str> {
     if !word.is_empty() && word.chars().all(is_bare) && params::find_next(word, false, Place::Top).is_none() {
         return Cow::Borrowed(word);
@@ -21,8 +21,8 @@ pub(super) fn in_quotes(word: &str) -> String {
     format!("\"{}\"", word.replace('\\', r"\\").replace('"', "\\\""))
 }
 
-/// A length of time in the words of the file, in the largest unit that leaves it whole: `500ms`, `90s`, `2m`, `1h`; from a second
-/// on with a fraction rather than in milliseconds: `1.5s`. What is finer than a millisecond is left out.
+/// Formats a duration in the largest unit that gives a whole number: `500ms`, `90s`, `2m`, `1h`. Above one second it
+/// uses a fraction instead of milliseconds: `1.5s`. Anything below a millisecond is dropped.
 pub(super) fn show_duration(duration: Duration) -> String {
     let ms = duration.as_millis();
     let (unit_ms, unit) = match ms {
@@ -39,14 +39,14 @@ pub(super) fn show_duration(duration: Duration) -> String {
     format!("{}{unit}", ms / unit_ms)
 }
 
-/// A number of bytes in the words of the file, in the largest unit that leaves it whole.
+/// Formats a number of bytes in the largest unit that gives a whole number.
 pub(super) fn show_size(bytes: u64) -> String {
     let units = [(30, "G"), (20, "M"), (10, "k")];
     let whole = units.into_iter().find(|(shift, _)| bytes != 0 && bytes.is_multiple_of(1 << shift));
     whole.map_or_else(|| bytes.to_string(), |(shift, unit)| format!("{}{unit}", bytes >> shift))
 }
 
-/// A character that a terminal shows and does not obey.
+/// Replaces a control character or invalid text with U+FFFD, so that it is safe to print on a terminal.
 pub(super) fn visible(character: char) -> char {
     if character.is_control() || character == NOT_TEXT { char::REPLACEMENT_CHARACTER } else { character }
 }

@@ -1,4 +1,4 @@
-//! What the daemon wants done: its process does it, and has no opinion.
+//! The actions that the daemon's state machine returns. The process performs them and makes no decisions of its own.
 
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -20,175 +20,188 @@ use crate::time::{Duration, Instant};
 use crate::types::Role;
 use crate::wire::nv::List;
 
-/// What the daemon's process shall do.
+/// An action for the daemon's process to perform.
 #[derive(Debug)]
 pub enum Action {
-    /// Send a message; unless `keep` says otherwise, close the connection then.
+    /// Sends a reply, and then closes the connection unless `keep` is set.
     Reply {
-        /// To whom.
+        /// The client's connection.
         conn: ConnId,
-        /// What.
+        /// The reply to send.
         message: List,
-        /// The conversation goes on.
+        /// Whether the connection stays open.
         keep: bool,
     },
-    /// Close a connection.
+    /// Closes a connection.
     Close(ConnId),
-    /// Answer a [`Input::Hello`](super::Input::Hello), and go on with protocol 1 on this connection.
+    /// Replies to an [`Input::Hello`](super::Input::Hello) and continues with protocol 1 on this connection.
     Welcome {
         /// The connection.
         conn: ConnId,
-        /// The answer.
+        /// The reply to send.
         answer: List,
-        /// What the other side must prove to have.
+        /// The key that the peer must prove it has.
         key: Option<Key>,
     },
-    /// Say something over a connection of protocol 1.
+    /// Sends a message over an inbound protocol 1 connection.
     Tell {
         /// The connection.
         conn: ConnId,
-        /// What.
+        /// The message to send.
         message: List,
     },
-    /// Look for a record of the vote of this node; answered with [`Input::RecordFound`](super::Input::RecordFound).
+    /// Loads this node's vote record for a resource. The result arrives as
+    /// [`Input::RecordFound`](super::Input::RecordFound).
     FindRecord(String),
-    /// Write a record of the vote of this node; answered with [`Input::Recorded`](super::Input::Recorded). Those of one resource are written in their order.
+    /// Writes this node's vote record. The result arrives as [`Input::Recorded`](super::Input::Recorded). The records
+    /// of one resource are written in order.
     Record {
-        /// Names it; grows.
+        /// An increasing ID for this write.
         id: u64,
-        /// Of which resource.
+        /// The name of the resource.
         resource: String,
-        /// What.
+        /// The record to write.
         record: Record,
     },
-    /// Write a record of a pause; answered with [`Input::PauseRecorded`](super::Input::PauseRecorded). Those of one resource are written in their order.
+    /// Writes a pause record. The result arrives as [`Input::PauseRecorded`](super::Input::PauseRecorded). The records
+    /// of one resource are written in order.
     RecordPause {
-        /// Names it; grows.
+        /// An increasing ID for this write.
         id: u64,
-        /// What.
+        /// The record to write.
         record: PauseRecord,
     },
-    /// Write what names stand for, for the next daemon; answered with [`Input::NamesRecorded`](super::Input::NamesRecorded).
+    /// Writes the DNS cache for the next daemon. The result arrives as
+    /// [`Input::NamesRecorded`](super::Input::NamesRecorded).
     RecordNames(String),
-    /// Call the fence script of a resource for a node, within its `fence_timeout`, unless this host is the one that is cut off: tell with
-    /// [`Input::FenceLooked`](super::Input::FenceLooked), and of the end of the script with [`Input::FenceExited`](super::Input::FenceExited).
+    /// Runs the fence script of a resource for a node, limited by `fence_timeout`, unless this host is itself cut off.
+    /// The result of that network check arrives as [`Input::FenceLooked`](super::Input::FenceLooked), and the script's
+    /// exit as [`Input::FenceExited`](super::Input::FenceExited).
     Fence {
-        /// Which resource.
+        /// The name of the resource.
         resource: String,
-        /// Which node.
+        /// The node to fence.
         node: String,
     },
-    /// End that script: the node is heard again. Its end is told as any.
+    /// Terminates a running fence script because its target is reachable again. The exit is reported as usual.
     EndFence {
-        /// Which resource.
+        /// The name of the resource.
         resource: String,
-        /// Which node.
+        /// The node that was being fenced.
         node: String,
     },
-    /// Start the process of a guardian.
+    /// Starts a worker process.
     StartWorker {
-        /// Its name from now on.
+        /// The ID of the new worker.
         id: WorkerId,
-        /// What it shall do.
+        /// The worker's start parameters.
         charge: Box<Charge>,
     },
-    /// Go on with the guardian that was found waiting for this resource; answered like [`StartWorker`](Self::StartWorker).
+    /// Adopts the worker that was found waiting for this resource. The result is reported as for
+    /// [`StartWorker`](Self::StartWorker).
     AdoptWorker(WorkerId, String),
-    /// Tell a guardian. It must be on its way before any later action has an effect: a permit may have become shorter.
+    /// Sends a request to a worker. It must be sent before any later action takes effect, because it may shorten the
+    /// permit.
     Brief(WorkerId, Brief),
-    /// The permit of a guardian lasts until then at least; this takes the place of the last one. It need not wake for that.
+    /// Declares that a worker's permit lasts at least until this time, replacing the previous deadline. The worker does
+    /// not need to wake up for this.
     Deadline(WorkerId, Instant),
-    /// Call the daemon of another node; answered with [`Input::LinkUp`](super::Input::LinkUp) or [`Input::LinkLost`](super::Input::LinkLost).
+    /// Connects to a peer's daemon. The result arrives as [`Input::LinkUp`](super::Input::LinkUp) or
+    /// [`Input::LinkLost`](super::Input::LinkLost).
     OpenLink(LinkId, Box<LinkCall>),
-    /// Say something over a link that is up.
+    /// Sends a message over an established outbound link.
     SayOnLink(LinkId, List),
-    /// Close a link. What was said over it leaves first, also when the daemon exits.
+    /// Closes a link. Its pending messages are sent first, even if the daemon is exiting.
     CloseLink(LinkId),
-    /// Speak with a node of hastmon 0.3, for the resource of this guardian. Its connections end with it.
+    /// Communicates with a legacy node for the resource of this worker. These connections are closed when the worker
+    /// exits.
     Original(WorkerId, OriginalAction),
-    /// A call of `status` for this resource has taken so long and said nothing new: it is counted, and no event.
+    /// Counts a `status` call of this duration for a resource. Its result was unchanged, so there is no event.
     CountStatus(String, Duration),
-    /// Call the script of a resource for its `status`, in the place of its guardian; tell of its end with [`Input::Checked`](super::Input::Checked).
-    /// The number names the call, and grows.
+    /// Runs the `status` hook of a resource on behalf of its worker. The result arrives as
+    /// [`Input::Checked`](super::Input::Checked). The number is an increasing ID for the run.
     Check(u64, Arc<Probe>),
-    /// End such a call at once.
+    /// Terminates the `status` run with this ID immediately.
     EndCheck(u64),
-    /// Pass on all that a guardian has said so far, and then [`Input::HeardOut`](super::Input::HeardOut).
+    /// Delivers all pending messages from a worker, followed by [`Input::HeardOut`](super::Input::HeardOut).
     HearOut(WorkerId),
-    /// End a guardian process that does not end by itself.
+    /// Kills a worker process that does not exit by itself.
     KillWorker(WorkerId),
-    /// Serve an original that is primary over its two connections, and tell with `OriginalInput::PrimaryConnected`, or else `PrimaryLost`.
+    /// Serves a legacy primary over its two connections. The result arrives as `OriginalInput::PrimaryConnected` or
+    /// `PrimaryLost`.
     Serve {
-        /// The guardian.
+        /// The worker of the resource.
         worker: WorkerId,
-        /// Its name for them.
+        /// The session ID for the two connections.
         link: SessionId,
-        /// Who has connected.
+        /// The address of the primary.
         from: Address,
-        /// The connection on which the primary asks.
+        /// The connection on which the primary sends requests.
         asks: ConnId,
-        /// The connection on which it is answered.
+        /// The connection on which this node replies.
         answers: ConnId,
-        /// To be echoed on the first connection, which completes the handshake.
+        /// The value to echo on the first connection, which completes the handshake.
         resuid: u64,
     },
-    /// Read the configuration again, open the sockets that it asks for beside those in use, and answer with [`Input::Reload`](super::Input::Reload) or
-    /// [`Input::ReloadFailed`](super::Input::ReloadFailed).
+    /// Reads the configuration again and opens its sockets alongside those in use. The result arrives as
+    /// [`Input::Reload`](super::Input::Reload) or [`Input::ReloadFailed`](super::Input::ReloadFailed).
     LoadConfig,
-    /// The configuration that was read is in force: what it says of the whole daemon, too. Use its sockets from now on.
+    /// The loaded configuration is now in effect, including its daemon-wide settings. The process switches to its
+    /// sockets.
     Adopt,
-    /// Tell the administrator, of the named resource or of the daemon as a whole.
+    /// Logs an event of the named resource, or of the daemon as a whole.
     Event(Option<String>, Event),
-    /// All is stopped.
+    /// Exits, because all resources have been shut down.
     Exit,
-    /// End as well, and leave running what runs: the next daemon goes on with it.
+    /// Exits and leaves the resources running for the next daemon.
     Leave,
 }
 
-/// How a link is opened.
+/// The parameters for opening a link.
 #[derive(Clone, Debug)]
 pub struct LinkCall {
-    /// Where to.
+    /// The peer's address.
     pub address: Address,
-    /// Who must not answer there.
+    /// The node names that must not answer at this address.
     pub not_there: Vec<String>,
-    /// What both sides must prove to have.
+    /// The key that both sides must prove they have.
     pub key: Option<Key>,
-    /// How long all of the handshake may take.
+    /// The timeout for the whole handshake.
     pub timeout: Duration,
     /// The first message.
     pub hello: List,
-    /// Where the others expect this node, by its own file.
+    /// This node's own addresses, according to its configuration.
     pub called: Vec<Address>,
 }
 
-/// How `status` is called for a resource, each time for as long as it is calm.
+/// The parameters for the `status` runs of a resource, valid as long as it is steady.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Probe {
-    /// Which resource.
+    /// The name of the resource.
     pub resource: String,
-    /// What looks at it.
+    /// The script or parts that check the resource.
     pub exec: Program,
     /// The script keeps the daemon's locale.
     #[serde(default)]
     pub inherit_locale: bool,
-    /// How long the call may take.
+    /// The timeout for one run.
     pub limit: Duration,
-    /// The role here.
+    /// The role on this node.
     pub role: Role,
     /// The epoch of the lease that is held here.
     pub epoch: Option<u64>,
 }
 
-/// Why there is no link.
+/// Why a link could not be opened or was lost.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Loss {
-    /// The node has refused the first message, in these words.
+    /// The peer refused the first message with this error text.
     Refused(String),
-    /// It is there, and has hung up or has another key. That may concern the resource of the first message alone.
+    /// The peer is reachable, but closed the connection or has a different key. This may apply only to the resource
+    /// named in the first message.
     Unwelcome(String),
     /// Its host is up, and nothing listens on the port.
     NotListening(String),
-    /// It is not reached, or the connection has broken.
+    /// The peer is unreachable, or the connection broke.
     Failed(String),
 }

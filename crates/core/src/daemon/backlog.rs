@@ -1,42 +1,43 @@
-//! The calls of `status` that are under way for calm resources. They are started in their order, one for each guardian at most, so on a machine that
-//! cannot keep up each is called less often by itself. Decides whether a call that is late waits for the machine, or may hang: to wake a thousand
-//! guardians because the machine is busy would cost their leases.
+//! Tracks the pending `status` runs of steady resources. They start in order, with at most one per worker, so an
+//! overloaded host automatically checks each resource less often. This module decides whether a late run is only queued
+//! or may be hanging. Waking a thousand workers merely because the host is busy would cost them their leases.
 
 use hashbrown::HashMap;
 
 use super::ids::WorkerId;
 use crate::time::{Duration, Instant};
 
-/// Any machine starts so many within a heartbeat, and bears that their guardians wake.
+/// Up to this many pending runs do not count as a backlog. Any host can start that many within a heartbeat and can
+/// afford to wake their workers.
 const FEW: usize = 32;
-/// When no call has ended for so long, all of them hang.
+/// If no run has finished for this long, all runs count as hanging.
 const STALL: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Default)]
 pub(crate) struct Backlog {
-    /// By their numbers, which grow.
+    /// The worker of each pending run, by its increasing run ID.
     calls: HashMap<u64, WorkerId>,
     last: u64,
-    /// The highest number that has ended: all below it have been started.
+    /// The highest run ID that has finished. All runs with lower IDs have started.
     reached: u64,
     ended_at: Instant,
 }
 
 impl Backlog {
-    /// One more call; its number.
+    /// Adds a run and returns its ID.
     pub(crate) fn add(&mut self, worker: WorkerId) -> u64 {
         self.last += 1;
         self.calls.insert(self.last, worker);
         self.last
     }
 
-    /// A call has ended; for whom it was.
+    /// Records that a run has finished and returns its worker.
     pub(crate) fn end(&mut self, now: Instant, call: u64) -> Option<WorkerId> {
         (self.reached, self.ended_at) = (self.reached.max(call), now);
         self.calls.remove(&call)
     }
 
-    /// Whether a call waits behind many others, which get on.
+    /// Whether a run is still queued behind many others that are making progress.
     pub(crate) fn holds_up(&self, now: Instant, call: u64) -> bool {
         self.calls.len() > FEW && call > self.reached && now.since(self.ended_at) < STALL
     }

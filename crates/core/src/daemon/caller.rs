@@ -1,4 +1,4 @@
-//! Who calls the daemon, and what a caller shows to be believed.
+//! Identifies the clients of the daemon and verifies their credentials.
 
 use core::net::SocketAddr;
 
@@ -6,25 +6,25 @@ use crate::config::Key;
 use crate::wire::session::Refusal;
 use crate::wire::signature::Signature;
 
-/// The process of an operator, as the system knows it.
+/// The process of an operator, as identified by the operating system.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Operator {
-    /// Its user.
+    /// The user ID.
     pub uid: u32,
-    /// Its number, where the system tells it.
+    /// The process ID, if the operating system provides it.
     pub pid: Option<u32>,
 }
 
-/// Who sent a request.
+/// The sender of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Caller {
-    /// Somebody who may open the control socket: hastmonctl.
+    /// A local client with access to the control socket, normally hastmonctl.
     ControlSocket(Option<Operator>),
-    /// Somebody on the network.
+    /// A client on the network.
     Network {
-        /// The caller's end of the connection.
+        /// The client's end of the connection.
         peer: SocketAddr,
-        /// Our end.
+        /// The local end of the connection.
         local: SocketAddr,
     },
 }
@@ -48,7 +48,7 @@ impl core::fmt::Display for Caller {
     }
 }
 
-/// What a caller shows to be believed.
+/// The credentials of a client.
 pub(super) struct Proof {
     pub(super) caller: Caller,
     pub(super) signature: Option<Signature>,
@@ -56,7 +56,8 @@ pub(super) struct Proof {
 }
 
 impl Proof {
-    /// Without a key everybody with the right address is believed; with one, who signs with it.
+    /// Verifies the signature of a network client if a key is configured. Without a key, every client with a permitted
+    /// address is trusted.
     pub(super) fn verify(&self, key: Option<&Key>) -> Result<(), Refusal> {
         let (Some(key), Caller::Network { peer, local }) = (key, self.caller) else { return Ok(()) };
         let signature = self.signature.as_ref().ok_or(Refusal::NotSigned)?;

@@ -1,4 +1,4 @@
-//! A configuration is put into force, and what that changes.
+//! Applies a new configuration and summarizes what it changes.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::{String, ToString};
@@ -23,13 +23,13 @@ pub(super) struct Changes {
     removed: Vec<String>,
     changed: Vec<String>,
     unchanged: usize,
-    /// What runs here and is stopped for good.
+    /// The resources that run here and are stopped permanently.
     stopped: Vec<String>,
-    /// What runs here and is stopped and started anew.
+    /// The resources that run here and are restarted.
     restarted: Vec<String>,
-    /// What runs here, and is not to by the file.
+    /// The resources that keep running here although the configuration no longer allows that.
     stays: Vec<String>,
-    /// The directory in use, and the one in the file.
+    /// The state directory in use and the configured one, if they differ.
     statedir: Option<(String, String)>,
 }
 
@@ -41,7 +41,7 @@ impl core::fmt::Display for Changes {
             }
         }
         write!(f, "{} as before", self.unchanged)?;
-        // Whoever has only renamed a resource, or moved a script, may not expect it.
+        // An operator who only renamed a resource or moved a script may not expect these effects.
         let stays = ("Stays here until hastmonctl switchover moves it", &self.stays);
         for (what, names) in [("Stops here", &self.stopped), ("Stops here and starts anew", &self.restarted), stays] {
             if !names.is_empty() {
@@ -58,7 +58,7 @@ impl core::fmt::Display for Changes {
     }
 }
 
-/// The first of them, and whether there are more.
+/// Lists the first few names, followed by "..." if there are more.
 fn some_of(names: &[String]) -> String {
     let more = if names.len() > MAX_NAMES { ", ..." } else { "" };
     let shown: Vec<&str> = names.iter().take(MAX_NAMES).map(String::as_str).collect();
@@ -66,13 +66,14 @@ fn some_of(names: &[String]) -> String {
 }
 
 impl Daemon {
-    /// Puts a configuration into force; what it leaves as it was is not touched.
+    /// Applies a configuration. Unchanged resources are not affected.
     pub(super) fn apply(&mut self, pass: &mut Pass<'_>, mut config: Config) -> Changes {
         let mut changes = Changes::default();
         self.digest = config.digest();
         let wanted = core::mem::take(&mut config.resources);
         (self.common.resources, self.common.has_hardware_watchdog) = (wanted.len(), config.hardware_watchdog.is_some());
-        // Votes that it has given lie there: another directory is taken up by a daemon that starts, after they were moved.
+        // Keep the state directory, because it holds this node's vote records. A new directory takes effect at the next
+        // start, after the records have been moved.
         if config.statedir != self.config.statedir {
             let asked = core::mem::replace(&mut config.statedir, self.config.statedir.clone());
             changes.statedir = Some((self.config.statedir.clone(), asked));
@@ -130,17 +131,19 @@ impl Daemon {
         self.resources = Resources::new(list);
         self.mind_renames(pass, &[]);
         self.common.links.set_times(|id| self.resources.of_worker(id).map(Supervisor::link_times));
-        // A name that is needed again later is looked up like a new one.
+        // Drop the cached addresses of unused host names. A name that is needed again later is looked up like a new
+        // one.
         let needed = self.names_to_resolve();
         self.common.names.keep(&needed);
         self.ways.keep(self.resources.iter().map(Supervisor::settings));
-        // Whoever changes the configuration wants to hear again what is wrong with it.
+        // Log failed lookups again, because an operator who changes the configuration wants to see its problems.
         self.unknown.clear();
         changes
     }
 
-    /// What waits, and has left the configuration while there was no daemon, is taken up, and then leaves as by a reload: its votes are given back. Its
-    /// nodes are called as those of another resource are. Where none has the same ones, it is ended like anything that was left.
+    /// Adopts the waiting workers of resources that were removed from the configuration while there was no daemon. They
+    /// are then removed as in a reload, which releases their votes. The peer addresses are borrowed from a resource
+    /// with the same voters. If there is none, the resource is stopped like any other leftover.
     pub(super) fn adopt_removed(&mut self, pass: &mut Pass<'_>, config: &Config) {
         let mut cx = Context { now: pass.now, common: &mut self.common, out: pass.out };
         let mut list = Vec::new();
@@ -159,16 +162,17 @@ impl Daemon {
         self.resources = Resources::new(list);
     }
 
-    /// What was paused and runs on, or was left by a killed guardian, and has left the configuration while there was no daemon, is ended.
+    /// Stops the resources that were removed from the configuration while there was no daemon, and that were left
+    /// running by a pause or by a killed worker.
     pub(super) fn end_forgotten(&mut self, pass: &mut Pass<'_>) {
-        // What a daemon has looked after until a moment ago may be made of the same, under its new name.
+        // A resource that has kept running may consist of the same parts as a removed one, under a new name.
         let runs_on = self.resources.iter().any(|other| other.has_run_on() && !other.is_leaving());
         let mut forgotten = Vec::new();
         for (resource, Earlier { pause, left, .. }) in core::mem::take(&mut self.earlier) {
             let is_spared = runs_on && left.as_ref().is_some_and(|left| !left.is_in_hand);
             match (pause, left.map(|left| left.runs)) {
                 (Some(record), left) if record.kept && record.pause.paused.is_some() => {
-                    // Its votes are kept: there is time for a clean `stop`.
+                    // The votes are pinned, so there is time for a clean `stop`.
                     let runs = record.runs.or(left.filter(|_| !is_spared)).map(Started::without_kill);
                     forgotten.push(PauseRecord { runs, ..record });
                 }
@@ -176,12 +180,14 @@ impl Daemon {
                     pass.out.push(Action::Event(Some(resource), Event::LeftBehind { runs: left.exec.to_string() }));
                 }
                 (_, runs @ Some(_)) => forgotten.push(PauseRecord { runs, ..PauseRecord::none(resource) }),
-                // A reload may bring it back. Nothing else holds until then.
+                // Keep the pause record, because a reload may bring the resource back. The other recovered state would
+                // be stale by then.
                 (pause, None) => _ = self.earlier.insert(resource, Earlier { pause, ..Earlier::default() }),
             }
         }
         let all = self.resources.iter().map(Supervisor::settings);
-        // Nothing is known of its settings but what runs, and it takes no part in anything but its end. Without limits of its own that may take as long as any.
+        // Only the script or parts of such a resource are known, and it exists only to be stopped. If it has no
+        // timeouts of its own, it gets the longest configured stop timeout.
         let longest = all.max_by_key(|settings| settings.stop_timeout).cloned();
         let Some(like) = longest.filter(|_| !forgotten.is_empty()) else { return };
         let mut list = self.resources.take();
@@ -200,7 +206,8 @@ impl Daemon {
     }
 }
 
-/// The settings of another resource for one that has left the file. A `stop` that fails must not reboot the host under the one that has asked for that.
+/// Builds the settings of a removed resource from those of another. `on_stop_failure` is reset, so that a failed `stop`
+/// does not reboot the host because the other resource is configured that way.
 fn borrowed_for(name: &str, like: &Resource) -> Resource {
     Resource { name: name.to_string(), pidfile: None, on_stop_failure: StopFailure::Log, ..like.clone() }
 }

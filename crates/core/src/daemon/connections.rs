@@ -1,5 +1,6 @@
-//! The links that other nodes have opened to this daemon, and the sessions in them. To a resource each session is a connection of its own; what it
-//! answers is packed here into one message for each link. What comes over them is heard in `nodes.rs`.
+//! The links that peers have opened to this daemon, and the sessions in them. A resource sees each session as a
+//! separate connection; this module packs its replies into one message per link. Incoming messages are handled in
+//! `node/peer_messages.rs`.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::string::String;
@@ -13,7 +14,8 @@ use crate::time::Instant;
 use crate::wire::bundle::{self, Bundle, Item};
 use hashbrown::HashMap;
 
-/// Sessions in links are numbered from here: no process accepts that many connections.
+/// The first connection ID used for sessions within links. No process accepts this many connections, so the IDs cannot
+/// collide.
 const FIRST_IN_LINK: u64 = 1 << 63;
 
 #[derive(Debug, Default)]
@@ -31,13 +33,13 @@ pub(super) struct UnknownCalls {
     pub(super) unidentified: Option<Instant>,
 }
 
-/// A conversation of protocol 1.
+/// An inbound protocol 1 session.
 #[derive(Debug)]
 pub(super) struct Session {
     pub(super) resource: String,
-    /// Where that was in the list of the resources.
+    /// The last known index of the resource in the resource list.
     pub(super) at: usize,
-    /// Its link, and its number there. `None`: it has a connection for itself.
+    /// The link and the session's number in it; `None` if the session has its own connection.
     pub(super) place: Option<(ConnId, u64)>,
 }
 
@@ -45,12 +47,13 @@ pub(super) struct Session {
 pub(super) struct Link {
     pub(super) node: String,
     pub(super) from: IpAddr,
-    /// What its handshake has asked for, and found: it carries resources with this key alone.
+    /// The key that the link's handshake required; `theirs` says which secret the peer had. The link carries only
+    /// resources with this key.
     pub(super) key: Option<Key>,
     pub(super) theirs: Theirs,
     pub(super) sessions: BTreeMap<u64, ConnId>,
     is_welcome: bool,
-    /// The round that is to be answered, and the sessions of it whose answers have changed.
+    /// The reply for the current round, with the sessions whose heartbeat replies have changed.
     pub(super) answer: Option<Bundle>,
     pub(super) items: VecDeque<(u64, Item)>,
 }
@@ -69,14 +72,15 @@ impl Link {
         }
     }
 
-    /// Whether its caller has proved to have this key. The secret before is good only as long as another node may have no other.
+    /// Whether the peer has proved that it has this key. The previous secret is accepted only during a key rotation,
+    /// while a peer may not have the new one.
     pub(super) fn has(&self, key: Option<&Key>) -> bool {
         Key::is_same(key, self.key.as_ref()) && (self.theirs == Theirs::Same || key == self.key.as_ref())
     }
 }
 
 impl Connections {
-    /// A name for a session in a link.
+    /// Allocates a connection ID for a session within a link.
     pub(super) const fn new_id(&mut self) -> ConnId {
         self.count += 1;
         ConnId(FIRST_IN_LINK + self.count)
@@ -101,12 +105,13 @@ impl Connections {
         self.links.get(&link)?.sessions.get(&number).copied()
     }
 
-    /// The sessions that a connection carries.
+    /// Returns the sessions that a connection carries.
     pub(super) fn carried_by(&self, conn: ConnId) -> Vec<ConnId> {
         self.links.get(&conn).map_or_else(|| Vec::from([conn]), |link| link.sessions.values().copied().collect())
     }
 
-    /// At the end of a turn: what is meant for sessions goes to their links. A link ends with its last session.
+    /// At the end of a step, packs the actions for sessions into the bundles of their links. A link is closed with its
+    /// last session.
     pub(super) fn pack(&mut self, is_stopping: bool, out: &mut Vec<Action>) {
         out.retain_mut(|action| self.keeps(action));
         self.links.retain(|conn, link| {
@@ -120,7 +125,7 @@ impl Connections {
         });
     }
 
-    /// Whether an action stays one of its own.
+    /// Moves an action for a session into its link. Returns whether the action must stay in the list.
     fn keeps(&mut self, action: &mut Action) -> bool {
         let (conn, place) = match action {
             Action::Close(conn) => (*conn, self.remove(*conn).and_then(|session| session.place)),

@@ -1,4 +1,4 @@
-//! What callers can do to the daemon's decisions by asking often, or for what is not theirs.
+//! Tests that clients cannot disturb the daemon by flooding it or by sending unauthorized requests.
 
 use alloc::format;
 use alloc::string::{String, ToString};
@@ -134,7 +134,7 @@ fn a_name_without_an_address_is_told_once_with_its_resource_and_again_when_it_ha
     assert!(!resolved(Ok("192.0.2.8")).0, "it has moved");
 }
 
-/// What is to be recorded of names, since the last time.
+/// Returns the DNS caches saved since the last call.
 fn recorded_names(bench: &mut DaemonBench) -> Vec<Names> {
     let names =
         |action| if let Action::RecordNames(text) = action { Some(Names::from_text(&text).unwrap()) } else { None };
@@ -190,7 +190,7 @@ fn nobody_on_the_network_keeps_the_daemon_busy_with_one_request() {
 /// An address that is in no configuration.
 const ELSEWHERE: &str = "192.0.2.66";
 
-/// A node whose resource has this secret, and its key.
+/// Creates a node whose resource has this secret, and returns it with its key.
 fn keyed(secret: &str) -> (DaemonBench, Key) {
     let mut bench = DaemonBench::with_lease("", &format!("secret \"{secret}\""));
     bench.take();
@@ -198,12 +198,12 @@ fn keyed(secret: &str) -> (DaemonBench, Key) {
     (bench, key)
 }
 
-/// The hello of a worker whose file has its node at this address.
+/// Builds the hello of a peer whose own configuration lists it at this address.
 fn hello_at(node: &str, address: &str) -> List {
     tag::with_called(DaemonBench::hello_of(node, Role::Secondary, 1).encode(), &[address.parse().unwrap()])
 }
 
-/// The first messages of a session, a link and an inquiry, without a tag.
+/// Builds the first messages of a session, a link and an inquiry, without a tag.
 fn firsts(node: &str) -> [List; 3] {
     let hello = hello_at(node, if node == "c" { "10.0.0.3" } else { "10.0.0.2" });
     let [version, node, resource] = ["1", node, RESOURCE].map(ToString::to_string);

@@ -1,13 +1,13 @@
-//! The numbers that name connections and guardians.
+//! The IDs of connections, links and workers.
 
-/// Names a connection that somebody made to this daemon.
+/// Identifies an inbound connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ConnId(pub u64);
 
-/// Names a guardian process; never used twice within a daemon.
+/// Identifies a worker process. A daemon never reuses an ID.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct WorkerId(pub u64);
 
-/// Names a connection from this daemon to that of another node, for all of their resources; never used twice.
+/// Identifies an outbound link to a peer's daemon, which all resources share. IDs are never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LinkId(pub u64);

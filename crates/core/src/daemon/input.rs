@@ -1,4 +1,4 @@
-//! What happens to the daemon: what its process tells it.
+//! The inputs that the daemon's process passes to its state machine.
 
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -20,154 +20,158 @@ use crate::time::Duration;
 use crate::ways;
 use crate::wire::nv::List;
 
-/// What happens to the daemon.
+/// An input to the daemon's state machine.
 #[derive(Debug)]
 pub enum Input {
     /// A deadline has passed.
     Timer,
-    /// The first message of a connection.
+    /// The first message of a protocol 0 or control socket connection.
     Message {
-        /// The connection, which stays open until an action says otherwise.
+        /// The connection. It stays open until an action closes it.
         conn: ConnId,
-        /// Who sent it.
+        /// The sender.
         caller: Caller,
-        /// What it says.
+        /// The content of the message.
         message: List,
-        /// The time of day, for signatures alone: seconds since 1970.
+        /// The wall-clock time in seconds since 1970, used for signatures and timestamps.
         unix_now_s: u64,
         /// Random bytes, in case a token is needed.
         random: [u8; 16],
     },
-    /// The first message of a connection of protocol 1, from another node.
+    /// The first message of a protocol 1 connection from a peer.
     Hello {
         /// The connection.
         conn: ConnId,
-        /// Who has connected.
+        /// The sender.
         caller: Caller,
-        /// What it says.
+        /// The content of the message.
         message: List,
     },
-    /// A later message of such a connection; its sender has proved to have the key, if there is one.
+    /// A later message of a protocol 1 connection. If a key is configured, the sender has proved that it has the key.
     Said(ConnId, List),
-    /// Which secret the caller has, who has proved to have the key. It comes before what it says.
+    /// The peer has proved that it has the key; the value says which secret it used. This input precedes the peer's
+    /// messages.
     Proved(ConnId, Theirs),
-    /// A connection of protocol 1 is gone.
+    /// A protocol 1 connection has closed.
     Gone {
-        /// Which.
+        /// The closed connection.
         conn: ConnId,
-        /// Why; `None` when there is nothing to tell.
+        /// The reason; `None` if there is nothing to log.
         why: Option<String>,
     },
-    /// What was found on disk of the vote of this node.
+    /// The result of loading this node's vote record.
     RecordFound {
-        /// Of which resource.
+        /// The name of the resource.
         resource: String,
-        /// The record, or why there is none to be had.
+        /// The record, or why it could not be loaded.
         found: Result<Option<Record>, NotFound>,
     },
-    /// A record is on disk, or why not.
+    /// The result of writing a vote record.
     Recorded {
-        /// Of which resource.
+        /// The name of the resource.
         resource: String,
-        /// As in [`Action::Record`](super::Action::Record).
+        /// The ID from [`Action::Record`](super::Action::Record).
         id: u64,
-        /// Whether it could be written.
+        /// Success, or why the write failed.
         result: Result<(), String>,
     },
-    /// Whether a record could be written to the state directory. Told when that changes; at the start it could.
+    /// Whether records can be written to the state directory. Sent on every change; initially they are assumed to be
+    /// writable.
     Room(Result<(), String>),
-    /// After how long the timer of the hardware resets this host unless it is fed, or why there is none; `None`: none is wanted.
+    /// The timeout after which the hardware watchdog resets this host unless it is fed, or why it is not armed; `None`
+    /// if none is configured.
     HardwareWatchdog(Option<Result<Duration, String>>),
-    /// Somebody has looked whether the parts of a resource can work on this node.
+    /// The result of checking whether the parts of a resource can work on this node.
     Looked {
-        /// Of which resource.
+        /// The name of the resource.
         resource: String,
-        /// Why they cannot, with the part in front.
+        /// Success, or the faulty part followed by the reason.
         result: Result<(), String>,
     },
-    /// A record of a pause is on disk, or why not.
+    /// The result of writing a pause record.
     PauseRecorded {
-        /// Of which resource.
+        /// The name of the resource.
         resource: String,
-        /// As in [`Action::RecordPause`](super::Action::RecordPause).
+        /// The ID from [`Action::RecordPause`](super::Action::RecordPause).
         id: u64,
-        /// Whether it could be written.
+        /// Success, or why the write failed.
         result: Result<(), String>,
     },
-    /// What names stand for is on disk, or why not.
+    /// The result of writing the DNS cache.
     NamesRecorded(Result<(), String>),
-    /// A guardian has spoken.
+    /// A report from a worker.
     Account(WorkerId, Account),
-    /// Something comes from a node of hastmon 0.3, for the resource of this guardian.
+    /// An input from a legacy node, for the resource of this worker.
     Original(WorkerId, OriginalInput),
-    /// It has said no more than that ([`Action::HearOut`](super::Action::HearOut)).
+    /// All pending messages of this worker have been read, as requested by [`Action::HearOut`](super::Action::HearOut).
     HeardOut(WorkerId),
-    /// Before the fence script is called this host has looked at its own network.
+    /// The result of checking this host's own network before running the fence script.
     FenceLooked {
-        /// For which resource.
+        /// The name of the resource.
         resource: String,
         /// The node that is to be fenced.
         node: String,
-        /// Why this host is the one that is cut off: the script is not called. Otherwise it is now.
+        /// Why this host is itself cut off, in which case the script is not run. With `None`, the script is now
+        /// running.
         cut_off: Option<String>,
     },
-    /// The fence script has ended.
+    /// The fence script has exited.
     FenceExited {
-        /// Of which resource.
+        /// The name of the resource.
         resource: String,
-        /// The node that it was called for.
+        /// The node that was to be fenced.
         node: String,
-        /// How it ended; not with a code when it took longer than it may.
+        /// How the script ended. After a timeout this is never an exit code.
         exit: Exit,
-        /// What it said on standard error.
+        /// The script's standard error output.
         output: Vec<String>,
     },
-    /// A guardian's process runs.
+    /// A worker process has started with this process ID.
     WorkerStarted(WorkerId, u32),
-    /// A link is up, and this is the answer to its first message.
+    /// An outbound link is up. The value is the reply to its first message.
     LinkUp(LinkId, List),
-    /// The node at the other end of a link has answered.
+    /// A reply from the peer on an outbound link.
     LinkSaid(LinkId, List),
-    /// A link could not be opened, or is gone.
+    /// An outbound link could not be opened or was lost.
     LinkLost(LinkId, Loss),
-    /// A way to another node that has several is lost, or back.
+    /// One of several network paths to a peer has failed or recovered.
     Way(LinkId, ways::Report),
-    /// Calls of `status` for calm resources have ended.
+    /// `status` runs for steady resources have finished.
     Checked(Vec<Checked>),
-    /// A guardian's process has ended or could not be started.
+    /// A worker process has exited or could not be started.
     WorkerExited(WorkerId, WorkerExit),
-    /// A name of the configuration stands for these addresses, or why it stands for none.
+    /// The result of looking up a configured host name.
     Resolved(String, Result<Vec<IpAddr>, String>),
-    /// Somebody has connected whom [`Daemon::knows`](super::Daemon::knows) does not know, and was sent away.
+    /// A connection was refused because [`Daemon::knows`](super::Daemon::knows) does not know its address.
     Stranger(IpAddr),
-    /// Somebody who is known was sent away unheard.
+    /// A connection from a known address was refused before its message was processed.
     Refused(IpAddr, String),
-    /// A signal asks to read the configuration again.
+    /// A signal requests a reload of the configuration.
     Hangup,
     /// The new configuration, already checked; its sockets are open.
     Reload(Box<Config>),
     /// The new configuration cannot be used.
     ReloadFailed {
-        /// Why, in one line for the log.
+        /// The reason in one line, for the log.
         why: String,
-        /// Why, in as many lines as it takes, for who asked.
+        /// The full reason, possibly in several lines, for the requester.
         report: String,
         /// The file itself has errors.
         is_faulty: bool,
     },
-    /// Stop what runs here, then exit.
+    /// Requests a shutdown: stop the resources on this node, then exit.
     Stop,
 }
 
-/// How a call of [`Action::Check`](super::Action::Check) has ended.
+/// The result of an [`Action::Check`](super::Action::Check).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Checked {
-    /// Which.
+    /// The ID of the run.
     pub id: u64,
-    /// How.
+    /// How the hook ended.
     pub exit: Exit,
-    /// How long it ran.
+    /// How long the hook ran.
     pub took: Duration,
-    /// The last lines that it has printed.
+    /// The last lines that the hook printed.
     pub output: Vec<String>,
 }

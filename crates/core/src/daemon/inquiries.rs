@@ -1,4 +1,5 @@
-//! A node that is about to try a script asks what this one knows of the resource. Answers; changes nothing, and keeps nothing of who has asked.
+//! Answers a peer's status request before a test run of a script. The request changes no state and does not count as
+//! contact with the peer.
 
 use alloc::vec::Vec;
 use core::net::SocketAddr;
@@ -23,7 +24,7 @@ impl Daemon {
         match self.greeted(resource, node, caller.ip(), first) {
             Ok(supervisor) => {
                 let mut status = self.status_of(pass.now, supervisor);
-                // What a script has printed is nobody's business there, and may be long.
+                // Omit the script's output: the peer does not need it, and it may be long.
                 status.lines = Vec::new();
                 status.detail.iter_mut().for_each(|detail| detail.script = Vec::new());
                 let key = supervisor.settings().key.clone();
@@ -45,7 +46,7 @@ mod tests {
     use crate::wire::reply::StatusReply;
     use alloc::string::ToString;
 
-    /// What is answered to a question from there; `None`: it is refused.
+    /// Sends a status request from the given address and returns the reply, or `None` if it is refused.
     fn ask(bench: &mut DaemonBench, from: &str, node: &str) -> Option<ResourceStatus> {
         let [version, node, resource] = ["1", node, RESOURCE].map(ToString::to_string);
         let (conn, caller) = (ConnId(900), DaemonBench::caller(from));

@@ -1,4 +1,5 @@
-//! Who is known, by address or by key: who may speak to this daemon at all, and what the names of the configuration stand for.
+//! Admission control: decides, by address or by key, which clients may talk to this daemon. Also tracks the addresses
+//! of the configured host names.
 
 use alloc::collections::BTreeSet;
 use alloc::string::{String, ToString};
@@ -18,17 +19,19 @@ use crate::wire::session::Answer;
 use crate::wire::tag::{self, Seen, Shown};
 
 impl Daemon {
-    /// Whether anybody with this address may speak at all. Others are not answered, unless they show a key.
+    /// Whether a client at this address may connect at all. Other clients get no reply unless they prove that they have
+    /// a key.
     pub fn knows(&self, address: IpAddr) -> bool {
         self.addresses().any(|known| self.stands_for(known, address))
     }
 
-    /// Whether a caller at another address could show a key. Otherwise not a byte of it is worth reading.
+    /// Whether any resource has a key. If none has, nothing needs to be read from an unknown address.
     pub fn has_keys(&self) -> bool {
         self.resources.iter().any(|supervisor| supervisor.settings().key.is_some())
     }
 
-    /// What such a caller shows by its first message of protocol 1. It is to be closed without a word unless that is the key.
+    /// Checks the first protocol 1 message from an unknown address. Unless it proves the key, the connection must be
+    /// closed without a reply.
     pub fn shown_by(&self, first: &List, seen: &mut Seen) -> Shown {
         match self.claimed(first) {
             Some(_) if tag::is_missing(first) => Shown::NoTagYet,
@@ -39,14 +42,15 @@ impl Daemon {
         }
     }
 
-    /// The other node that a first message names, if it is one of its resource, and the key that it has to show.
+    /// Returns the peer that a first message names and the key that it must prove, if that peer is a node of the named
+    /// resource.
     fn claimed<'a>(&'a self, first: &'a List) -> Option<(&'a str, &'a Key)> {
         let (node, (_, supervisor)) = (first.str("node")?, self.find(first.str("resource")?)?);
         supervisor.peers().may_call(supervisor.settings(), node).ok()?;
         Some((node, supervisor.settings().key.as_ref()?))
     }
 
-    /// All addresses of the configuration.
+    /// Returns all addresses in the configuration.
     fn addresses(&self) -> impl Iterator<Item = &Address> {
         let of_resources = self.resources.iter().flat_map(|supervisor| supervisor.settings().addresses());
         of_resources.chain(&self.config.friends)
@@ -60,14 +64,14 @@ impl Daemon {
         }
     }
 
-    /// Who is not known may be one of ours nevertheless: this daemon has forgotten resources, because it is being stopped, or has just been
-    /// started, and is looking up names.
+    /// Whether an unknown client could still be a legitimate peer. This is so during shutdown, when resources have
+    /// already been dropped, and while host names are still being resolved after the start.
     pub(super) fn may_be_known(&self) -> bool {
         let is_open = |name: &String| self.common.names.get(name).is_none() && !self.unknown.contains(name);
         self.common.stopping || self.names_to_resolve().iter().any(is_open)
     }
 
-    /// The addresses that may call, for who wonders about another one.
+    /// Lists the permitted addresses, for the log message about a refused one.
     pub(super) fn expected(&self) -> String {
         let all: BTreeSet<String> = self.addresses().flat_map(Address::ways).map(|known| self.expects(known)).collect();
         let more = if all.len() > MAX_NAMES { ", ..." } else { "" };
@@ -87,7 +91,8 @@ impl Daemon {
         }
     }
 
-    /// Names of the configuration that must be looked up, so that their callers are known, and the next daemon knows where to listen.
+    /// Returns the configured host names that must be resolved, so that their hosts are recognized and the next daemon
+    /// knows where to listen.
     pub fn names_to_resolve(&self) -> BTreeSet<String> {
         let names =
             self.addresses().chain([&self.config.listen]).flat_map(Address::ways).filter_map(|address| match &address
@@ -99,7 +104,7 @@ impl Daemon {
         names.collect()
     }
 
-    /// What they stand for, as far as that is known.
+    /// Returns the known addresses of the configured host names.
     pub const fn names(&self) -> &crate::names::Names {
         &self.common.names
     }
@@ -112,20 +117,20 @@ impl Daemon {
         })
     }
 
-    /// The place of a resource, and the address by which it knows this caller.
+    /// Returns the index of a resource and the configured address that matches this client.
     pub(super) fn known_caller(&self, name: &str, caller: IpAddr) -> Option<(usize, Address)> {
         let (at, supervisor) = self.find(name)?;
-        // Those of the file are friends of each resource, also of one that has its own, as in 0.3.
+        // Global friends apply to every resource, even one that has its own, as in 0.3.
         let mut known = supervisor.settings().addresses().chain(&self.config.friends);
         Some((at, known.find(|known| self.stands_for(known, caller))?.clone()))
     }
 
-    /// Whether a first message shows the key of its resource.
+    /// Whether a first message has a valid tag for the key of its resource.
     pub(super) fn has_tag(&self, first: &List) -> bool {
         self.claimed(first).is_some_and(|(_, key)| tag::verify(first, key).is_some())
     }
 
-    /// The place of a resource for a node that has shown its key: the address is that which it calls from.
+    /// Returns the index of a resource and the source address, for a peer that has proved its key.
     fn known_by_key(&self, name: &str, caller: IpAddr) -> Option<(usize, Address)> {
         let address = match caller.to_canonical() {
             IpAddr::V4(ip) => ip.to_string(),
@@ -134,9 +139,10 @@ impl Daemon {
         Some((self.find(name)?.0, address.parse().ok()?))
     }
 
-    /// The same for a session, which may be given votes. One that only its key lets in must have its node where the file here has it: a host that was
-    /// replaced has the name and the key still, and two hosts would get the votes of one node. A copy of a host has its file, too, and is told by the
-    /// original being heard.
+    /// Authorizes a session, which may receive votes, and returns the resource index and the peer's address. A peer
+    /// admitted only by its key must list itself at the same address as the local configuration does. Otherwise a
+    /// replaced host, which still has the name and the key, could get the votes meant for its successor. A cloned host
+    /// has the same configuration too, so it is detected only while the real node is in contact.
     pub(super) fn known_worker(
         &self,
         now: Instant,
@@ -171,7 +177,7 @@ impl Daemon {
         ))
     }
 
-    /// The resource for which the daemon of a node calls, if it may.
+    /// Returns the resource that a peer's daemon asks about, if the peer is authorized.
     pub(super) fn greeted(&self, name: &str, node: &str, caller: IpAddr, first: &List) -> Result<&Supervisor, String> {
         let known =
             self.known_caller(name, caller).or_else(|| self.known_by_key(name, caller).filter(|_| self.has_tag(first)));
@@ -180,8 +186,10 @@ impl Daemon {
         supervisor.may_greet(node).map(|()| supervisor)
     }
 
-    /// Asks for the tag of a node at an address that is known for other resources alone, as that of a gateway may be; says whether it has.
-    /// The log here says nothing of it: each of its connections begins like that, and a node of a version without tags tells of it itself.
+    /// Requests a tag from a peer whose address is known only for other resources, such as the address of a gateway.
+    /// Returns whether it did so.
+    /// Nothing is logged here: every connection of such a peer begins this way, and a peer whose version has no tags
+    /// logs the refusal itself.
     pub(super) fn asks_for_tag(&self, pass: &mut Pass<'_>, conn: ConnId, caller: SocketAddr, first: &List) -> bool {
         let is_elsewhere = |name: &&str| self.known_caller(name, caller.ip()).is_none();
         let lacks_it = tag::is_missing(first) && self.claimed(first).is_some();
@@ -191,7 +199,7 @@ impl Daemon {
         true
     }
 
-    /// A node has proved to have the key: it is told if nothing else has let it in.
+    /// Logs that a peer was accepted only because it proved that it has the key.
     pub(super) fn tell_if_elsewhere(&self, pass: &mut Pass<'_>, node: &str, from: IpAddr, resource: &str) {
         if self.known_caller(resource, from).is_none() && !self.may_be_known() {
             let (node, address) = (node.to_string(), from.to_canonical().to_string());
@@ -199,7 +207,8 @@ impl Daemon {
         }
     }
 
-    /// The same words whether there is such a resource or not: who has no business with it learns nothing.
+    /// Returns the refusal text for an unknown client. The text is the same whether or not the resource exists, so that
+    /// the client learns nothing.
     pub(super) fn not_known(&self, name: &str, caller: IpAddr) -> String {
         let (node, caller) = (&self.config.node, caller.to_canonical());
         if self.common.stopping {
@@ -211,7 +220,7 @@ impl Daemon {
         )
     }
 
-    /// A caller that may ask about the resource.
+    /// Whether a client at this address may query the resource.
     pub(super) fn is_friend(&self, address: IpAddr, supervisor: &Supervisor) -> bool {
         let mut known = supervisor.settings().addresses().chain(&self.config.friends);
         known.any(|known| self.stands_for(known, address))
@@ -227,7 +236,7 @@ impl Daemon {
                 self.common.names.insert(name, addresses);
                 self.record_names(pass);
             }
-            // Once: it is looked up again and again.
+            // Log the failure only once, because the lookup is retried continually.
             Err(why) => {
                 if self.unknown.insert(name.clone()) {
                     let uses = |supervisor: &&Supervisor| {
@@ -242,7 +251,7 @@ impl Daemon {
         }
     }
 
-    /// For the next daemon, which may start while nobody answers. Only what is new is written.
+    /// Saves the DNS cache if it has changed. The next daemon may start while the name service is down.
     fn record_names(&mut self, pass: &mut Pass<'_>) {
         let text = self.common.names.to_text();
         if text != self.recorded_names {
@@ -251,7 +260,8 @@ impl Daemon {
         }
     }
 
-    /// What could not be written is written at the next answer of the name service. That the disk is full is told because of the votes.
+    /// After a failed write, the cache is saved again at the next successful lookup. A full disk is not logged here,
+    /// because it is already logged for the votes.
     pub(super) fn on_names_recorded(&mut self, result: &Result<(), String>) {
         if result.is_err() {
             self.recorded_names.clear();

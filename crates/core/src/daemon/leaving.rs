@@ -1,4 +1,5 @@
-//! The end of the daemon, and of resources that have left the configuration: decides how many are ended at once, and forgets those that are gone.
+//! Shuts down the daemon and cleans up removed resources. This module limits how many resources stop at once, and drops
+//! those that are gone.
 
 use alloc::vec::Vec;
 
@@ -7,21 +8,23 @@ use crate::supervisor::{Context, Supervisor};
 use crate::time::{Duration, Instant};
 use crate::types::Role;
 
-/// What is said to who asks for a new configuration of a daemon that is about to end.
+/// The reason given for refusing a request, such as a reload, during shutdown.
 pub(super) const STOPPING: &str = "hastmon is stopping";
-/// Why resources are ended at the end of the daemon.
+/// The reason given to resources when the daemon shuts down.
 const LEAVES: &str = "hastmon is told to stop";
-/// At the end of the daemon so many resources are ended at once, and each that is done makes room for the next one. A thousand would take the processor
-/// from each other, and their leases would run out before they are stopped.
+/// Maximum number of resources that stop at once during shutdown. Each one that finishes frees a slot. A thousand at
+/// once would compete for the CPU, and their leases would expire before they have stopped.
 const MAX_LEAVING: usize = 32;
-/// One more is, whatever becomes of those, after this time: some take minutes, which costs nothing.
+/// After this time one more resource is stopped regardless of the limit, because some stops take minutes without using
+/// the CPU.
 const LEAVE_STEP: Duration = Duration::from_millis(50);
 
-/// A daemon that makes way for the next one waits so long for the last renewal of its leases: they run out meanwhile.
+/// How long a daemon that leaves its resources to the next one waits for the last lease renewal. The wait is short
+/// because the leases keep running down.
 const LAST_RENEWAL: Duration = Duration::from_millis(100);
 
 impl Daemon {
-    /// Whether it is time to make way for the next daemon.
+    /// Whether the daemon can now exit and leave its resources to the next daemon.
     pub(super) fn has_made_way(&mut self, now: Instant) -> bool {
         let is_over = |since: &mut Instant| {
             now >= *since + LAST_RENEWAL || self.resources.iter().all(|supervisor| supervisor.is_bridged(*since))
@@ -34,13 +37,13 @@ impl Daemon {
         self.common.stopping = true;
         self.refuse_reloads(pass);
         let mut cx = Context { now: pass.now, common: &mut self.common, out: pass.out };
-        // What has left the file and could not be stopped is not tried for ever now.
+        // This includes removed resources whose `stop` has failed, so that they are not retried forever.
         let others = self.resources.touch_all().filter(|other| other.role() != Role::Primary || other.is_leaving());
         others.for_each(|supervisor| supervisor.leave(&mut cx, LEAVES, true));
         self.leave_some(pass);
     }
 
-    /// While this daemon ends: its primaries are ended, a few at once, so that those whose turn has not come yet keep their leases.
+    /// During shutdown, stops the primaries a few at a time, so that those still waiting keep their leases.
     pub(super) fn leave_some(&mut self, pass: &mut Pass<'_>) {
         if !self.common.stopping {
             return;
@@ -68,7 +71,7 @@ impl Daemon {
         waits.then_some(self.next_leaves).or(self.makes_way_since.map(|since| since + LAST_RENEWAL))
     }
 
-    /// A resource that has left the configuration votes until nothing of it runs here.
+    /// Drops the resources that are gone. A removed resource keeps voting until nothing of it is running here.
     pub(super) fn forget_gone(&mut self, pass: &mut Pass<'_>) {
         let gone = self.resources.settle();
         if !gone.is_empty() && !self.common.stopping {

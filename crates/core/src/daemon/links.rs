@@ -1,8 +1,10 @@
-//! The links that this daemon opens: one to each node and key, for the sessions of all resources ([`bundle`]). Decides which link carries a session, and
-//! when a link is opened, replaced or lost; never what is said. The other end is `connections.rs`.
+//! The outbound links of this daemon: one per peer and key, shared by the sessions of all resources ([`bundle`]). This
+//! module decides which link carries a session, and when a link is opened, replaced or considered lost. It does not
+//! decide what is sent. The receiving end is `transport/inbound.rs`.
 //!
-//! An address that was taken away, or a firewall that has forgotten its connections, ends none of them. So a second link is opened beside one that is
-//! silent, and the first of the two to answer stays. A node that is only busy answers in order: over the old one first.
+//! A connection is not closed when its address is removed or a firewall drops its state. A second link is therefore
+//! opened alongside a silent one, and the one that answers first is kept. A peer that is merely busy answers in order,
+//! so the old link answers first.
 
 mod link;
 
@@ -23,44 +25,44 @@ use crate::wire::bundle::{self, Bundle, Item};
 use crate::wire::nv::List;
 use crate::wire::peer::{Heard, Said, Welcome};
 
-/// A link, and the number of a session in it.
+/// A link and the number of a session in it.
 pub(crate) type Place = (LinkId, u64);
 
 #[derive(Debug, Default)]
 pub(crate) struct Links {
     all: BTreeMap<LinkId, Link>,
     places: BTreeMap<Owner, Place>,
-    /// Those that may have something to do, and when the others have.
+    /// The links that may have work to do. `deadline` says when the others need attention.
     touched: BTreeSet<LinkId>,
     deadline: Option<Instant>,
     last_number: u64,
-    /// For the resources.
+    /// The session events waiting to be delivered to the resources.
     pub(super) news: Vec<(Owner, SessionEvent)>,
 }
 
-/// Which link will do for a session.
+/// Which links may carry a session.
 #[derive(Clone, Copy)]
 enum Fits {
     Any,
-    /// One whose handshake is still to come.
+    /// Only a link whose handshake has not finished.
     Fresh,
-    /// The other node knows no bundles.
+    /// Only a new link of its own, because the peer does not support bundles.
     Own,
 }
 
 impl Links {
-    /// Begins a session.
+    /// Opens a session.
     pub(crate) fn open(&mut self, owner: Owner, call: LinkCall, times: Times, is_urgent: bool) {
         let session = Session { owner, hello: call.hello.encode(), is_up: false, is_urgent };
         self.place(session, Link::new(call, times), Fits::Any);
     }
 
-    /// Puts a session on the newest link that is like `new`, or else on that.
+    /// Assigns a session to the newest suitable link with the same address and key as `new`, or else to `new`.
     fn place(&mut self, session: Session, new: Link, fits: Fits) {
         self.last_number += 1;
         let number = self.last_number;
         let alike = || self.all.iter().rev().filter(|(_, link)| link.is_like(&new));
-        // One that all have left for its silence is closed.
+        // Skip a silent link that all its sessions have left, because it is about to be closed.
         let is_up = |link: &Link| link.state == State::Shared && (link.silence.is_none() || !link.sessions.is_empty());
         let up = || alike().find(|(_, link)| is_up(link));
         let fresh = || alike().find(|(_, link)| link.is_fresh_for(&session));
@@ -90,25 +92,25 @@ impl Links {
         self.touch(id).into_iter().for_each(|link| link.remove(number));
     }
 
-    /// A tenure is over.
+    /// Closes all sessions of a worker whose role has ended.
     pub(super) fn close_all(&mut self, id: WorkerId) {
         while let Some((&owner, _)) = self.places.range((id, SessionId(0))..=(id, SessionId(u64::MAX))).next() {
             self.close(owner);
         }
     }
 
-    /// Where a session is whose beats can be repeated.
+    /// Returns the slot of a session if it is on a shared link, where heartbeats can be repeated.
     pub(crate) fn shared(&self, id: WorkerId, session: SessionId) -> Option<Place> {
         let place = *self.places.get(&(id, session))?;
         (self.all.get(&place.0)?.state == State::Shared).then_some(place)
     }
 
-    /// Says the last beat of a session again.
+    /// Repeats the last heartbeat of a session.
     pub(crate) fn repeat(&mut self, now: Instant, (id, number): Place, by: WorkerId) {
         self.touch(id).into_iter().for_each(|link| link.again.push((number, by, now)));
     }
 
-    /// After a reload.
+    /// Recomputes the timing of each link after a reload.
     pub(super) fn set_times(&mut self, of: impl Fn(WorkerId) -> Option<Times>) {
         for link in self.all.values_mut() {
             link.times = link
@@ -125,7 +127,7 @@ impl Links {
         self.all.contains_key(&id)
     }
 
-    /// Who is at the other end, as it has said.
+    /// Returns the name that the peer on this link has given.
     pub(super) fn node(&self, id: LinkId) -> Option<&str> {
         self.all.get(&id)?.node.as_deref()
     }
@@ -136,7 +138,7 @@ impl Links {
             self.all.insert(id, Link { state: State::Opening(NOBODY), ..old.another() });
         }
         let Some(link @ &mut Link { state: State::Opening(first), .. }) = self.touch(id) else {
-            // The one beside which it was opened has answered first.
+            // The original link answered first, so this second one is not needed.
             return out.push(Action::CloseLink(id));
         };
         link.node = Welcome::decode(welcome).ok().map(|welcome| welcome.node);
@@ -155,12 +157,13 @@ impl Links {
         }
     }
 
-    /// The silent link beside which this one is being opened.
+    /// Returns the silent link for which `id` is being opened as a second link.
     fn beside(&self, id: LinkId) -> Option<LinkId> {
         self.all.iter().find(|(_, link)| link.second == Some(id)).map(|(old, _)| *old)
     }
 
-    /// A node has answered. Gives what was repeated: for whom, when, and what came of it.
+    /// Handles a reply from a peer. Returns the worker, the send time and the outcome of each repeated heartbeat that
+    /// it answers.
     pub(super) fn on_said(
         &mut self,
         now: Instant,
@@ -194,7 +197,7 @@ impl Links {
         repeated.into_iter().map(|(number, by, at)| (by, at, *echoes.get(&number).unwrap_or(&Echo::Same))).collect()
     }
 
-    /// A message of a session.
+    /// Handles a message of one session.
     fn hear(&mut self, (id, number): Place, message: &List) {
         let Some(session) = self.all.get_mut(&id).and_then(|link| link.sessions.get_mut(&number)) else { return };
         let event = match core::mem::replace(&mut session.is_up, true) {
@@ -239,7 +242,7 @@ impl Links {
         };
         let (State::Opening(first), true) = (link.state, is_answer) else {
             for session in core::mem::take(&mut link.sessions).into_values() {
-                // One that has just been put on it has had no attempt yet.
+                // A session that was only just added to the link has had no attempt yet, so it is retried.
                 if link.state == State::Shared && !session.is_up {
                     self.place(session, link.another(), Fits::Fresh);
                 } else {
@@ -248,7 +251,7 @@ impl Links {
             }
             return;
         };
-        // The next one asks for itself.
+        // The refusal may apply only to the first session, so the next one tries its own handshake.
         link.goes_by_age = link.sessions.get(&first).is_some_and(|session| session.is_urgent);
         link.sessions.remove(&first).into_iter().for_each(|session| self.end(&session, event.clone()));
         self.touched.insert(id);
@@ -264,7 +267,7 @@ impl Links {
         self.deadline
     }
 
-    /// At the end of a turn: all that was said in it leaves together.
+    /// At the end of a step, sends all queued messages in batches and checks for silent links.
     pub(super) fn flush(&mut self, now: Instant, out: &mut Vec<Action>) {
         if self.deadline.take_if(|at| now >= *at).is_some() {
             self.touched.extend(self.all.keys());

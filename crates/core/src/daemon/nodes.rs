@@ -1,4 +1,4 @@
-//! What other nodes say to this daemon by protocol 1: each message goes to the resource of its session.
+//! Handles protocol 1 messages from peers, and routes each one to the resource of its session.
 
 mod units;
 
@@ -18,7 +18,7 @@ use crate::wire::nv::List;
 use crate::wire::peer::{Hello, Said};
 
 impl Daemon {
-    /// The first message of a connection.
+    /// Handles the first message of a connection.
     pub(super) fn on_hello(&mut self, pass: &mut Pass<'_>, conn: ConnId, caller: Caller, message: &List) {
         if let Caller::Network { peer, .. } = caller {
             if self.asks_for_tag(pass, conn, peer, message) {
@@ -47,7 +47,8 @@ impl Daemon {
         }
     }
 
-    /// Welcomes a session; the place of its resource. `has_key`: the caller has shown the key of that.
+    /// Admits a session and returns the index of its resource. `has_key` says whether the peer has proved the key of
+    /// that resource.
     fn admit(
         &mut self,
         pass: &mut Pass<'_>,
@@ -63,7 +64,7 @@ impl Daemon {
         Ok(at)
     }
 
-    /// One more session in a link, by the same rules.
+    /// Opens another session in an existing link, with the same checks as for the first.
     fn on_open(&mut self, pass: &mut Pass<'_>, conn: ConnId, number: u64, first: &[u8]) -> Option<()> {
         let first = List::decode(first).ok()?;
         let hello = Hello::decode(&first).ok()?;
@@ -77,7 +78,7 @@ impl Daemon {
         Some(())
     }
 
-    /// The caller of a connection has the key.
+    /// Handles the proof that the peer of a connection has the key.
     pub(super) fn on_proved(&mut self, pass: &mut Pass<'_>, conn: ConnId, theirs: Theirs) {
         self.connections.links.entry(conn).and_modify(|link| link.theirs = theirs);
         for session in self.connections.carried_by(conn) {
@@ -97,7 +98,7 @@ impl Daemon {
         }
     }
 
-    /// Where the resource of a session is: as a rule where it was.
+    /// Returns the index of a session's resource. The cached index is usually still valid.
     fn place_of(&mut self, conn: ConnId) -> Option<usize> {
         let session = self.connections.sessions.get_mut(&conn)?;
         if self.resources.get(session.at).is_none_or(|supervisor| supervisor.node_of(conn).is_none()) {
@@ -106,7 +107,7 @@ impl Daemon {
         Some(session.at)
     }
 
-    /// A later message of a connection.
+    /// Handles a later message of a connection.
     pub(super) fn on_said(&mut self, pass: &mut Pass<'_>, conn: ConnId, message: &List) {
         let Some(link) = self.connections.links.get(&conn) else { return self.hear_session(pass, conn, message) };
         let Bundle { round, again, items, .. } = match Bundle::decode(message) {
@@ -117,7 +118,7 @@ impl Daemon {
                 return self.on_gone(pass, conn, None);
             }
         };
-        // A new link may be that of the next daemon.
+        // A new link may come from a restarted daemon, which is no longer shutting down.
         self.common.rivals.note_heard(pass.now, &link.node, (round == 1).then_some(false));
         let mut answer = Bundle { round, ..Bundle::default() };
         for number in again {
@@ -140,7 +141,7 @@ impl Daemon {
         }
     }
 
-    /// The last beat of a session is said again.
+    /// Processes a repeat of a session's last heartbeat.
     fn echo(&mut self, pass: &mut Pass<'_>, link: ConnId, number: u64) -> Option<Echo> {
         let session = self.connections.in_link(link, number)?;
         let at = self.place_of(session)?;
@@ -169,7 +170,7 @@ impl Daemon {
         }
     }
 
-    /// A connection is gone, or one session of it.
+    /// Handles the end of a connection or of one of its sessions.
     pub(super) fn on_gone(&mut self, pass: &mut Pass<'_>, conn: ConnId, why: Option<String>) {
         let mut untold = why.as_ref();
         for session in self.connections.carried_by(conn) {

@@ -1,4 +1,4 @@
-//! What operators ask for: roles, the status and switchovers.
+//! Handles the operator commands for roles, status and switchovers.
 
 use alloc::collections::BTreeSet;
 use alloc::string::{String, ToString};
@@ -19,8 +19,8 @@ use crate::wire::reply::{
 };
 use crate::wire::request::ALL_RESOURCES;
 
-/// Resources that one request on the network may be about. The status of one takes more than 300 bytes, so no more would fit into a
-/// message; and nobody shall keep the daemon busy with answers that cannot be sent.
+/// Maximum number of resources in one network request. The status of each takes more than 300 bytes, so more would not
+/// fit into a message. The limit stops clients from keeping the daemon busy with replies that cannot be sent.
 pub const MAX_ASKED: usize = 200;
 
 impl Daemon {
@@ -49,7 +49,8 @@ impl Daemon {
         pass.reply(conn, Reply::Entries(entries).encode());
     }
 
-    /// Over the network a role is set only by who proves to have the key: an address alone is too easily borrowed.
+    /// Sets the role of a resource and returns the previous one. A network client must prove that it has the key,
+    /// because an address alone is too easy to spoof.
     pub(super) fn set_role(
         &mut self,
         pass: &mut Pass<'_>,
@@ -92,7 +93,8 @@ impl Daemon {
     }
 
     pub(super) fn on_status(&mut self, pass: &mut Pass<'_>, conn: ConnId, proof: &Proof, names: &[String]) {
-        // Each is written down at once: the memory that a thousand take side by side would stay with this process.
+        // Encode each entry immediately. Holding a thousand at once would take memory that this process would never
+        // return.
         let (mut reply, mut count) = (List::new(), 0);
         let mut add = |entry: Entry<ResourceStatus>| {
             reply = entry.append_to(core::mem::take(&mut reply), count);
@@ -118,7 +120,7 @@ impl Daemon {
             }
             let mut status = self.status_of(pass.now, supervisor);
             if !proof.caller.is_local() {
-                // An original asks, and is answered as it expects.
+                // A network client is a legacy node, so send only the fields that it expects.
                 (status.lines, status.detail) = (Vec::new(), None);
             }
             add(Entry { resource, outcome: Ok(status) });
@@ -142,7 +144,8 @@ impl Daemon {
         }
     }
 
-    /// The resources that a request names, with their places; `None` when they are too many, which the caller is told.
+    /// Returns the resources that a request names, with their indexes. If there are too many, sends an error reply and
+    /// returns `None`.
     pub(super) fn select(
         &self,
         pass: &mut Pass<'_>,
@@ -154,7 +157,8 @@ impl Daemon {
             let all = self.resources.iter().enumerate();
             all.map(|(at, supervisor)| (supervisor.settings().name.clone(), Some(at))).collect()
         } else {
-            // hastmonctl is answered as often as it asks, as in hastmon 0.3; who is on the network asks once for each.
+            // hastmonctl gets one entry for each name, including duplicates, as in hastmon 0.3. For network clients,
+            // duplicates are removed.
             let mut seen = BTreeSet::new();
             let names = names.iter().filter(|name| proof.caller.is_local() || seen.insert(*name));
             names.map(|name| (name.clone(), self.find(name).map(|(at, _)| at))).collect()
@@ -231,7 +235,7 @@ impl Daemon {
         }
     }
 
-    /// For who has named the node first, and the resource behind it.
+    /// Returns a hint if the operator has swapped the node and the resource.
     fn other_way_round(&self, name: &str, to: Option<&str>) -> Option<String> {
         let (_, supervisor) = self.find(to?)?;
         let Resource { name: resource, nodes, .. } = supervisor.settings();

@@ -1,4 +1,5 @@
-//! The door to [`originals`](crate::originals): decides which of them may complain or shake hands, and refuses all of them where the lease rules.
+//! The daemon's entry point to [`originals`](crate::originals). It decides which legacy nodes may complain or start a
+//! handshake, and refuses all of them in lease mode.
 
 use alloc::string::ToString;
 
@@ -12,11 +13,11 @@ use crate::wire::reply::RoleReply;
 use crate::wire::request::Request;
 use crate::wire::session::{Answer, Refusal};
 
-/// Why protocol 0 is refused. In the words of the administrator of a cluster that is being upgraded.
+/// The reason for refusing protocol 0, written for the administrator of a cluster that is being upgraded.
 const NO_LEGACY: &str = "it speaks protocol 0 of hastmon 0.3, which cannot forbid two primaries; to let it: hastmon --legacy-peers (see hastmon(8), UPGRADE)";
 
 impl Pass<'_> {
-    /// Protocol 0 where the lease rules: what would be answered as if there were no lease is not.
+    /// Refuses a protocol 0 request in lease mode, because serving it would bypass the lease.
     pub(super) fn refuse_legacy(&mut self, conn: ConnId, caller: &Caller, request: &Request) {
         self.refused(caller, NO_LEGACY.to_string());
         match request {
@@ -30,7 +31,7 @@ impl Pass<'_> {
 }
 
 impl Daemon {
-    /// A watchdog complains, and expects no answer.
+    /// Handles a complaint from a witness, which expects no reply.
     pub(super) fn on_complaint(&mut self, pass: &mut Pass<'_>, conn: ConnId, proof: &Proof, name: &str) {
         pass.close(conn);
         let Caller::Network { peer, .. } = proof.caller else { return };
@@ -46,7 +47,7 @@ impl Daemon {
         }
     }
 
-    /// A primary makes a step of its handshake, if it may.
+    /// Handles one step of a primary's handshake, if the primary is authorized.
     pub(super) fn shake_hands(
         &mut self,
         pass: &mut Pass<'_>,

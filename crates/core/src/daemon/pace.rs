@@ -1,24 +1,27 @@
-//! The pace of what a thousand resources would do in the same moment, and nobody waits for. All at once would take the processor from those that run, which
-//! would then look dead to the other nodes. Decides when the next one may; whether it wants to, its supervisor decides.
+//! Throttles non-urgent work that a thousand resources would otherwise do at the same moment. Doing it all at once
+//! would starve the running resources of CPU time, and they would look dead to the peers. This module decides when the
+//! next resource may proceed; its supervisor decides whether it needs to.
 
 use crate::time::{Duration, Instant};
 
-/// Of all resources of a node.
+/// The throttles shared by all resources of a node.
 #[derive(Debug, Default)]
 pub(crate) struct Pace {
-    /// Guardians that begin: a hundred in a second take about a third of a processor.
+    /// Worker starts. A hundred per second take about a third of a CPU.
     pub(crate) starts: Line<32, 10>,
-    /// Resources that act on news of another node, which costs about as much.
+    /// Reactions of resources to a peer's state change, which cost about as much as a worker start.
     pub(crate) news: Line<0, 10>,
-    /// The same of a restart or a lost link. Those begin later, and other news do not wait for them.
+    /// Reactions to a restart or a lost link. They begin later, and have their own throttle so that other reactions do
+    /// not wait for them.
     pub(crate) losses: Line<0, 10>,
-    /// Scripts that are told of a complaint.
+    /// Hook runs for complaints.
     pub(crate) complaints: Line<32, 50>,
-    /// Silent guardians of standbys that are replaced. When hundreds are silent the machine is to blame, and new ones would add to its work.
+    /// Replacements of silent workers on standbys. If hundreds are silent, the host is overloaded, and new workers
+    /// would add to its load.
     pub(crate) replacements: Line<0, 1000>,
 }
 
-/// After a quiet time the first one and `FREE` more go at once; beyond that one goes in each step.
+/// A rate limiter. After a quiet period, `FREE` + 1 requests pass at once; after that, one passes every `STEP_MS`.
 #[derive(Debug, Default)]
 pub(crate) struct Line<const FREE: u32, const STEP_MS: u64> {
     next: Instant,
@@ -27,14 +30,14 @@ pub(crate) struct Line<const FREE: u32, const STEP_MS: u64> {
 impl<const FREE: u32, const STEP_MS: u64> Line<FREE, STEP_MS> {
     const STEP: Duration = Duration::from_millis(STEP_MS);
 
-    /// Takes the next place; when its turn comes.
+    /// Reserves the next slot and returns its time.
     pub(crate) fn join(&mut self, earliest: Instant) -> Instant {
         let at = self.next.max(earliest - Self::STEP * FREE);
         self.next = at + Self::STEP;
         at.max(earliest)
     }
 
-    /// Takes a place only if its turn is now; otherwise says when to ask again.
+    /// Takes a slot only if one is available now, and then returns `now`. Otherwise returns when to try again.
     pub(crate) fn pass(&mut self, now: Instant) -> Instant {
         if self.next > now { self.next } else { self.join(now) }
     }

@@ -1,4 +1,4 @@
-//! One turn of the daemon: its time, the actions so far, and the ways to answer a caller. Decides nothing.
+//! One step of the daemon: its time, the actions collected so far, and helpers for replying to clients.
 
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
@@ -11,7 +11,7 @@ use crate::wire::nv::List;
 use crate::wire::reply::ReloadReply;
 use crate::wire::session::Answer;
 
-/// One call of [`Daemon::handle`](super::Daemon::handle).
+/// The context of one call of [`Daemon::handle`](super::Daemon::handle).
 pub(super) struct Pass<'a> {
     pub(super) now: Instant,
     pub(super) out: &'a mut Vec<Action>,
@@ -27,7 +27,7 @@ impl Pass<'_> {
         self.out.push(Action::Event(resource.map(ToString::to_string), event));
     }
 
-    /// The first message of another node is refused. `about`: what for, as the log has it in front of the reason.
+    /// Refuses the first message of a peer. `about` is put before the reason in the log.
     pub(super) fn refuse_hello(&mut self, conn: ConnId, caller: &impl ToString, about: &str, why: String) {
         self.refused(caller, alloc::format!("{about}{why}"));
         self.reply(conn, Answer::Refused { errmsg: why, priority: None }.encode());

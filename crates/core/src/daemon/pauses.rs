@@ -1,4 +1,4 @@
-//! Operators who pause resources or resume them: decides whether they may, and when they are answered.
+//! Handles the pause and resume commands: decides whether they are allowed, and when to reply.
 
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
@@ -9,27 +9,28 @@ use crate::pause::Paused;
 use crate::time::Instant;
 use crate::wire::reply::PauseReply;
 
-/// An operator has paused resources, or resumed them, and waits to hear that this is known.
+/// A pause or resume request whose reply waits until the peers know of the change.
 #[derive(Debug)]
 pub(super) struct WaitsForPause {
     conn: ConnId,
-    /// Each with whether a longer pause of somebody else stays as it is.
+    /// The resource names, each with a flag that says whether a longer existing pause stays in effect.
     names: Vec<(String, bool)>,
     pub(super) until: Instant,
 }
 
-/// Operators who may wait at once. None of them waits for long.
+/// Maximum number of pending pause requests. None of them waits for long.
 const MAX_WAITING_FOR_PAUSE: usize = 16;
 
-/// How many heartbeats an operator waits for a pause to be known by all: two to tell and to be answered, and those for one that is late.
+/// How many heartbeats a request waits for all nodes to confirm the change: two for sending it and getting the reply,
+/// and the rest for a slow node.
 const PAUSE_BEATS: u32 = 4;
 
-/// For an operator whose pause would have ended that of another one.
+/// Added to the reply if the requested pause would have shortened an existing one.
 const LASTS_LONGER: &str =
     ". That pause was there before, lasts longer than yours, and stays; hastmonctl resume ends it";
 
 impl Daemon {
-    /// An operator pauses resources, or resumes them.
+    /// Handles a pause request, or a resume request if `paused` is `None`.
     pub(super) fn on_pause(
         &mut self,
         pass: &mut Pass<'_>,
@@ -55,7 +56,8 @@ impl Daemon {
             return refuse(pass, "too many wait already for a pause to be known");
         }
         let Some(selected) = self.select(pass, conn, proof, names) else { return };
-        // The node that gives it up would have stopped it, and the other one would not start it.
+        // Refuse a pause during a switchover: the old primary would stop the resource, and the new one would not start
+        // it.
         let mut found = selected.iter().filter_map(|(name, at)| Some((name, self.resources.get((*at)?)?)));
         if let Some((name, _)) = found.find(|(_, supervisor)| paused.is_some() && supervisor.is_switching(pass.now)) {
             let why = alloc::format!("{name} is being switched over; pause it when it runs again");
@@ -80,7 +82,7 @@ impl Daemon {
         self.waiting.push(WaitsForPause { conn, names: known, until });
     }
 
-    /// Tells operators what has become of a pause.
+    /// Replies to the pending pause requests that are confirmed or have timed out.
     pub(super) fn answer_waiting(&mut self, pass: &mut Pass<'_>) {
         for waits in core::mem::take(&mut self.waiting) {
             let is_last = pass.now >= waits.until || self.common.stopping;

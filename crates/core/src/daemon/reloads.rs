@@ -1,4 +1,4 @@
-//! The configuration is read again: who has asked for it, and what came of it.
+//! Handles configuration reloads: tracks the clients that requested one, and sends them the result.
 
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
@@ -9,24 +9,28 @@ use crate::event::Event;
 use crate::lease::Voters;
 use crate::wire::reply::ReloadReply;
 
-/// Callers that may wait for a reload to end. Administrators are few, and a file system that hangs must not use up the control socket.
+/// Maximum number of clients waiting for a reload. There are few administrators, and a hanging file system must not use
+/// up all control socket connections.
 pub(super) const MAX_RELOAD_CALLERS: usize = 16;
-/// A file that is read while it is written is often empty, and would stop everything.
+/// The reason for refusing a configuration without resources. A file that is read while being written is often empty,
+/// and applying it would stop everything.
 const NO_RESOURCE: &str =
     "the file has no resource at all; to switch all of them off: hastmonctl role init all, or end hastmon";
 
-/// One reload at a time: what was read last is in force at the end, however long each takes.
+/// The state of reloads. Only one runs at a time, so the configuration read last ends up in effect however long each
+/// takes.
 #[derive(Debug, Default)]
 pub(super) struct Reloads {
     under_way: bool,
-    /// Who waits to hear what comes of the one under way.
+    /// The clients waiting for the result of the current reload.
     callers: Vec<ConnId>,
-    /// It was asked for again meanwhile, by these: the file may have changed since it was read.
+    /// The clients that requested another reload meanwhile. It must run too, because the file may have changed since it
+    /// was read.
     next: Option<Vec<ConnId>>,
 }
 
 impl Daemon {
-    /// The daemon stops: nobody waits for a reload any more.
+    /// Refuses all pending reloads because the daemon is shutting down.
     pub(super) fn refuse_reloads(&mut self, pass: &mut Pass<'_>) {
         let waiting = self.reloads.next.take();
         self.reloads.callers.extend(waiting.into_iter().flatten());
@@ -49,8 +53,8 @@ impl Daemon {
         }
     }
 
-    /// Why a reload of this configuration would be refused now, because of the nodes of a resource: the lease is safe only if its voters change one
-    /// by one.
+    /// Returns why this configuration would be refused now because of a membership change. The lease is safe only if
+    /// the voters change one at a time.
     pub fn why_not_change_nodes(&self, config: &Config) -> Option<String> {
         if self.peers == PeerProtocol::Legacy {
             return None;
@@ -62,7 +66,7 @@ impl Daemon {
         })
     }
 
-    /// The file has been read.
+    /// Handles a newly loaded configuration.
     pub(super) fn on_config(&mut self, pass: &mut Pass<'_>, config: Config) {
         if self.common.stopping {
             self.on_reload_failed(pass, STOPPING.to_string(), None);
@@ -77,14 +81,14 @@ impl Daemon {
         }
     }
 
-    /// Nothing changes: why, in one line for the log, and in as many as it takes for who asked.
+    /// Reports a failed reload. `why` is one line for the log; `report` is the full text for the requester.
     pub(super) fn on_reload_failed(&mut self, pass: &mut Pass<'_>, why: String, reply: Option<ReloadReply>) {
         let reply = reply.unwrap_or_else(|| ReloadReply::Refused(why.clone()));
         pass.out.push(Action::Event(None, Event::ReloadFailed { why }));
         self.on_reload_over(pass, &reply);
     }
 
-    /// Tells who asked for it, and begins the next one if it was asked for meanwhile.
+    /// Replies to the waiting clients, and starts the next reload if one was requested meanwhile.
     pub(super) fn on_reload_over(&mut self, pass: &mut Pass<'_>, reply: &ReloadReply) {
         let Reloads { callers, next, .. } = core::mem::take(&mut self.reloads);
         callers.into_iter().for_each(|caller| pass.reply_to_reload(Some(caller), reply));
@@ -94,7 +98,7 @@ impl Daemon {
         }
     }
 
-    /// Puts a new configuration into force; says what it changes.
+    /// Applies a new configuration and returns a summary of the changes.
     pub(super) fn reload(&mut self, pass: &mut Pass<'_>, config: Config) -> String {
         pass.out.push(Action::Adopt);
         let changes = self.apply(pass, config).to_string();

@@ -1,6 +1,7 @@
-//! A resource that comes with a reload while another one of the same script or parts leaves may be that one by a new name. Votes are counted by names, so
-//! it would be started beside the old one. Decides when such a reload is refused, and when this node begins to vote for the new name: when the old one has
-//! ended here, and the vote for it is free.
+//! Handles renamed resources. If a reload adds a resource and removes another with the same script or parts, they may
+//! be the same service. Votes are counted by name, so the new resource could start while the old one is still running.
+//! This module decides when such a reload is refused, and when this node begins to vote for the new name: once the old
+//! resource has ended here and its vote is free.
 
 use alloc::collections::BTreeMap;
 use alloc::string::String;
@@ -13,7 +14,7 @@ use crate::pause::renamed_too_early;
 use crate::supervisor::Supervisor;
 use crate::time::Instant;
 
-/// Those that leave, by what they are made of.
+/// The resources that are being removed, by their script or parts.
 #[derive(Debug)]
 pub(super) struct Leavers<'a>(BTreeMap<&'a Program, &'a Supervisor>);
 
@@ -26,14 +27,14 @@ impl<'a> Leavers<'a> {
         self.0.get(&new.exec).copied()
     }
 
-    /// The name of one that this may be by a new name.
+    /// Returns the name of a removed resource that `new` may be a rename of.
     pub(super) fn name_before(&self, new: &Resource) -> Option<&'a str> {
         Some(&self.like(new)?.settings().name)
     }
 }
 
 impl Daemon {
-    /// A resource whose votes are kept has another name in this configuration, and it is too early for that.
+    /// Returns why a reload is refused if it renames a resource with pinned votes too early.
     pub(super) fn why_not_rename(&self, now: Instant, config: &Config) -> Option<String> {
         let is_removed = |old: &&Supervisor| !old.is_leaving() && config.resource(&old.settings().name).is_none();
         let kept = Leavers::of(self.resources.iter().filter(|old| old.renames_first(now).is_some()).filter(is_removed));
@@ -43,7 +44,8 @@ impl Daemon {
         })
     }
 
-    /// These have ended, or some are in the file again.
+    /// Updates the resources that wait for their old name to end, after those in `gone` have ended or a reload has
+    /// restored some.
     pub(super) fn mind_renames(&mut self, pass: &mut Pass<'_>, gone: &[Supervisor]) {
         let mut waiting =
             self.resources.iter().enumerate().filter(|(_, new)| new.peers().follows().is_some()).peekable();

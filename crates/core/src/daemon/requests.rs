@@ -1,4 +1,4 @@
-//! Requests with one answer: each goes to whom it concerns. Only operators on this node may make them, unless originals are among the nodes.
+//! Dispatches requests that get a single reply. Only local operators may send them, except in legacy mode.
 
 use alloc::string::ToString;
 
@@ -63,7 +63,7 @@ impl Daemon {
         }
     }
 
-    /// What only an operator on this node may ask for.
+    /// Handles the requests that only a local operator may send.
     fn on_local_request(&mut self, pass: &mut Pass<'_>, conn: ConnId, proof: &Proof, request: Request) {
         let caller = proof.caller;
         match request {
@@ -96,7 +96,7 @@ impl Daemon {
                 let runs = Some((self.config.node.clone(), self.digest));
                 pass.reply(conn, AboutReply { statedir: self.config.statedir.clone(), leaves, runs }.encode());
             }
-            // Their guardians wait for the next daemon as they do when this one is killed.
+            // The workers wait for the next daemon, just as they do when this one is killed.
             Request::Leave if caller.is_local() && self.peers == PeerProtocol::Lease && !self.common.stopping => {
                 pass.commanded(None, "leave", &caller);
                 self.makes_way_since.get_or_insert(pass.now);

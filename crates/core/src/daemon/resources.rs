@@ -1,6 +1,6 @@
-//! The resources of a daemon: found by name and by guardian, and which of them have something to do. Who changes one gets it from here, so that
-//! only those are looked at again that were changed or whose time has come: for each message one, though there are a thousand.
-//! Decides nothing about any of them.
+//! The resources of a daemon, indexed by name, by worker and by deadline. All mutable access goes through this module,
+//! so that only resources that have changed or are due are re-evaluated: one per message, even if there are a thousand.
+//! This module makes no decisions about them.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
@@ -13,18 +13,18 @@ use crate::supervisor::Supervisor;
 use crate::time::{Duration, Instant};
 use hashbrown::HashMap;
 
-/// The resources, in the order of the configuration. Those that have left it are at the end.
+/// The resources in configuration order, followed by those that are being removed.
 #[derive(Debug, Default)]
 pub(crate) struct Resources {
     list: Vec<Supervisor>,
-    /// What was known of each when it was looked at last.
+    /// The cached state of each resource, from when it was last indexed.
     known: Vec<Known>,
     names: BTreeMap<String, usize>,
     workers: HashMap<WorkerId, usize>,
     agenda: BTreeSet<(Instant, usize)>,
     shortest_heartbeat: Option<Duration>,
     turns: Turns,
-    /// Those that may have changed since.
+    /// The resources that may have changed since they were last indexed.
     changed: BTreeSet<usize>,
 }
 
@@ -54,7 +54,7 @@ impl Resources {
         resources
     }
 
-    /// All of them, to be put together anew.
+    /// Takes all resources out, so that the list can be rebuilt.
     pub(crate) fn take(&mut self) -> Vec<Supervisor> {
         core::mem::take(self).list
     }
@@ -64,31 +64,31 @@ impl Resources {
         Some((at, self.list.get(at)?))
     }
 
-    /// One that may be changed.
+    /// Returns a resource for modification and marks it as changed.
     pub(crate) fn touch(&mut self, at: usize) -> Option<&mut Supervisor> {
         let supervisor = self.list.get_mut(at)?;
         self.changed.insert(at);
         Some(supervisor)
     }
 
-    /// One of which nothing changes but that what it expects may come later. When it is to be looked at again is known as of before: too early, if
-    /// anything.
+    /// Returns a resource for a change that can only postpone its deadlines, without marking it as changed. The cached
+    /// deadline stays valid, because at worst it is too early.
     pub(crate) fn prolong(&mut self, at: usize) -> Option<&mut Supervisor> {
         self.list.get_mut(at)
     }
 
-    /// The same of that which has this guardian.
+    /// Like `prolong`, for the resource of this worker.
     pub(crate) fn prolong_of(&mut self, id: WorkerId) -> Option<&mut Supervisor> {
         self.prolong(*self.workers.get(&id)?)
     }
 
-    /// That which has this guardian.
+    /// Returns the resource of this worker for modification and marks it as changed.
     pub(crate) fn touch_worker(&mut self, id: WorkerId) -> Option<&mut Supervisor> {
         let at = *self.workers.get(&id)?;
         self.touch(at).filter(|supervisor| supervisor.worker() == Some(id))
     }
 
-    /// The same, as it is.
+    /// Returns the resource of this worker, read-only.
     pub(crate) fn of_worker(&self, id: WorkerId) -> Option<&Supervisor> {
         self.list.get(*self.workers.get(&id)?)
     }
@@ -98,11 +98,11 @@ impl Resources {
         self.list.iter_mut()
     }
 
-    /// Those that have changed, and those whose time has come.
+    /// Returns the resources that have changed or whose deadline has passed.
     pub(crate) fn due(&mut self, now: Instant) -> impl Iterator<Item = &mut Supervisor> {
         let known: Vec<usize> = self.agenda.range(..=(now, usize::MAX)).map(|(_, at)| *at).collect();
         for at in known {
-            // What it expects may come later by now.
+            // The real deadline may have been postponed since it was cached.
             if !self.changed.contains(&at) {
                 self.look(at);
             }
@@ -110,7 +110,7 @@ impl Resources {
                 self.changed.insert(at);
             }
         }
-        // Passing over the others costs nothing: only those that are named are touched.
+        // `nth` skips the other resources in constant time, so only the changed ones are visited.
         let mut list = self.list.iter_mut();
         let mut passed = 0;
         self.changed.iter().filter_map(move |at| {
@@ -120,7 +120,7 @@ impl Resources {
         })
     }
 
-    /// Looks again at those that have changed; gives away those that are gone.
+    /// Reindexes the changed resources. Removes and returns those that are gone.
     pub(crate) fn settle(&mut self) -> Vec<Supervisor> {
         let is_gone = |at: &usize| self.list.get(*at).is_some_and(Supervisor::is_gone);
         if self.changed.iter().any(is_gone) {
@@ -151,13 +151,13 @@ impl Resources {
         }
     }
 
-    /// One that waits and has its turn now, while fewer than this have theirs.
+    /// Returns the next queued resource if fewer than `limit` start slots are taken.
     pub(crate) fn touch_next(&mut self, limit: u32) -> Option<&mut Supervisor> {
         let at = self.turns.next(limit)?;
         self.touch(at)
     }
 
-    /// One that waits for its turn and has not been told so.
+    /// Returns a queued resource that has not been notified that it must wait.
     pub(crate) fn take_untold(&mut self) -> Option<usize> {
         self.turns.take_untold()
     }

@@ -1,4 +1,4 @@
-//! The heartbeats of all calm resources, by the moments at which they are due. Decides nothing.
+//! The heartbeat timers of all steady resources, ordered by due time.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -9,7 +9,7 @@ use crate::time::Instant;
 
 #[derive(Debug, Default)]
 pub(crate) struct Routines {
-    /// A resource stays in it until it is due, also when it is not calm any more.
+    /// The workers due at each time. An entry stays until it is due, even if its resource is no longer steady.
     agenda: BTreeMap<Instant, Vec<WorkerId>>,
     pub(crate) checks: Backlog,
     shift: u32,
@@ -20,7 +20,7 @@ impl Routines {
         self.agenda.entry(due).or_default().push(id);
     }
 
-    /// One more each time.
+    /// Returns a counter that increases with each call.
     pub(crate) const fn next_shift(&mut self) -> u32 {
         self.shift = self.shift.wrapping_add(1);
         self.shift

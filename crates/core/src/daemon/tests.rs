@@ -1,4 +1,5 @@
-//! Who may ask the main daemon for what, and what is answered. Node `a` with the remotes 10.0.0.2 and 10.0.0.3 and the friend 10.0.0.9.
+//! Tests for the main daemon's authorization and replies. The local node is `a`, with the remotes 10.0.0.2 and 10.0.0.3
+//! and the friend 10.0.0.9.
 
 use super::reloads::MAX_RELOAD_CALLERS;
 use super::*;
@@ -51,7 +52,7 @@ fn is_refused(bench: &DaemonBench) -> bool {
     bench.told().iter().any(|event| matches!(event, Event::CallerRefused { .. }))
 }
 
-/// The same request, signed with this secret at this time.
+/// Sends a request signed with the given secret and time.
 fn signed(bench: &mut DaemonBench, from: &str, request: &Request, secret: &str, now_s: u64) -> ConnId {
     let Caller::Network { peer, local } = DaemonBench::caller(from) else { unreachable!() };
     let signature = Signature::new(Algorithm::Sha256, secret.as_bytes(), now_s, peer, local);
@@ -109,7 +110,7 @@ fn many_workers_begin_one_after_the_other_but_those_of_primaries() {
     };
     all(&mut bench, Role::Secondary, &["all"]);
     assert_eq!(begun(&bench), 33);
-    // What waits for its worker gets it at once when it is to be primary.
+    // A resource that is waiting for its worker gets one at once if it becomes primary.
     bench.take();
     all(&mut bench, Role::Primary, &["r99"]);
     assert_eq!(begun(&bench), 1);

@@ -1,46 +1,48 @@
-//! Who may begin to start next. A failover of all that ran on a node must not start everything at once: so many resources have their turn at a
-//! time (`max_hooks`), and the others wait for theirs, the one with the highest `weight` before others, those of equal weight in the order of
-//! the file.
+//! The start queue. A failover of a whole node must not start all its resources at once, so only `max_hooks` resources
+//! hold a start slot at a time. The others are queued by descending `weight`, and in configuration order if their
+//! weights are equal.
 //!
-//! Decides whose turn is next. Whether a resource wants one, and when it is over, is decided by its supervisor; nobody is ever told to stop
-//! or to give anything back because of it.
+//! This module decides which resource gets the next slot. Each supervisor decides whether its resource needs a slot and
+//! when it is done with it. The queue never makes a resource stop or release anything.
 
 use alloc::collections::BTreeSet;
 use alloc::format;
 use alloc::string::String;
 use core::cmp::Reverse;
 
-/// Where one resource stands.
+/// The state of one resource in the start queue.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Stage {
-    /// It wants no turn.
+    /// The resource needs no start slot.
     #[default]
     Idle,
-    /// It waits for its turn.
+    /// The resource is waiting for a start slot.
     Waits(Rank),
-    /// It is on its way to run.
+    /// The resource holds a start slot and is being started.
     Taken,
 }
 
-/// The order of those that wait; the least is first.
+/// The sort key of a queued resource; the lowest goes first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Rank {
-    /// Turns that came to nothing. Who cannot get the lease, whatever its weight, must not keep those waiting that can.
+    /// The number of slots that the resource has used without success. A resource that cannot get the lease must not
+    /// block those that can, whatever its weight.
     pub(crate) in_vain: u32,
     pub(crate) weight: Reverse<i32>,
 }
 
-/// All that have a turn or wait for one, by their places in the list of the resources: which are in the order of the file.
+/// The resources that hold or wait for a start slot, by their index in the resource list, which is in configuration
+/// order.
 #[derive(Debug, Default)]
 pub(crate) struct Turns {
     taken: BTreeSet<usize>,
     waiting: BTreeSet<(Rank, usize)>,
-    /// Those of the waiting that have not been told so.
+    /// The queued resources that have not been notified that they must wait.
     untold: BTreeSet<usize>,
 }
 
 impl Turns {
-    /// The resource at this place stands elsewhere than before.
+    /// Records that the resource at this index has changed its state.
     pub(crate) fn note(&mut self, at: usize, old: Stage, new: Stage) {
         if old == new {
             return;
@@ -62,18 +64,18 @@ impl Turns {
         }
     }
 
-    /// Whose turn it is, while fewer than this have theirs.
+    /// Returns the next queued resource if fewer than `limit` slots are taken.
     pub(crate) fn next(&self, limit: u32) -> Option<usize> {
         let is_free = self.taken.len() < usize::try_from(limit).unwrap_or(usize::MAX);
         self.waiting.first().filter(|_| is_free).map(|(_, at)| *at)
     }
 
-    /// One that waits, and has not been told so.
+    /// Returns a queued resource that has not been notified that it must wait.
     pub(crate) fn take_untold(&mut self) -> Option<usize> {
         self.untold.pop_first()
     }
 
-    /// What those wait for that wait, in words.
+    /// Describes why the queued resources are waiting.
     pub(crate) fn told(&self, limit: u32) -> String {
         match self.taken.len() {
             1 => format!("waiting for its turn: 1 resource is being started (max_hooks {limit})"),
@@ -91,14 +93,14 @@ mod tests {
         Stage::Waits(Rank { in_vain, weight: Reverse(weight) })
     }
 
-    /// Those that wait so, each at its place of the file.
+    /// Builds a queue with the given states, in configuration order.
     fn of(stages: &[Stage]) -> Turns {
         let mut turns = Turns::default();
         stages.iter().enumerate().for_each(|(at, stage)| turns.note(at, Stage::Idle, *stage));
         turns
     }
 
-    /// Gives turns as long as there are any; in which order they were given.
+    /// Assigns all free slots and returns the order of assignment.
     fn give(turns: &mut Turns, stages: &mut [Stage], limit: u32) -> Vec<usize> {
         let mut given = Vec::new();
         while let Some(at) = turns.next(limit) {
@@ -124,7 +126,7 @@ mod tests {
         assert_eq!(give(&mut turns, &mut stages, 2), [0; 0]);
         turns.note(1, Stage::Taken, Stage::Idle);
         assert_eq!(give(&mut turns, &mut stages, 2), [2]);
-        // Nobody loses a turn because there are to be fewer.
+        // Lowering the limit does not take a slot away from any resource.
         assert_eq!(give(&mut turns, &mut stages, 1), [0; 0]);
         assert_eq!(give(&mut turns, &mut stages, 4), [3, 4]);
     }

@@ -1,49 +1,51 @@
-//! What events are sorted by: how much they matter, and the floods that peers can cause.
+//! Classification of events: severity levels, and the categories of events with which peers can flood the log.
 
 use serde::{Deserialize, Serialize};
 
-/// How much an event matters.
+/// The severity of an event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, strum::IntoStaticStr)]
 #[serde(rename_all = "lowercase")]
 #[strum(serialize_all = "lowercase")]
 pub enum Level {
-    /// For those who look for a fault.
+    /// Needed only for troubleshooting.
     Debug,
-    /// The ordinary course of things.
+    /// Normal operation.
     Info,
-    /// Something failed that may mend itself.
+    /// Something failed but may recover.
     Warning,
-    /// Somebody should look.
+    /// An operator should investigate.
     Error,
 }
 
 impl Level {
-    /// All of them.
+    /// All levels, in ascending order of severity.
     pub const ALL: [Self; 4] = [Self::Debug, Self::Info, Self::Warning, Self::Error];
 
-    /// The word for it in the history.
+    /// Returns the name of the level as written in the history.
     pub fn as_str(self) -> &'static str {
         self.into()
     }
 }
 
-/// Kinds of events that peers can cause as often as they like. Each is limited by itself, so that none hides another.
+/// A category of events that peers can trigger arbitrarily often. Each category is rate-limited separately, so that one
+/// cannot hide another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Flood {
-    /// Strangers that connect.
+    /// Connections from unknown addresses.
     Strangers,
-    /// Known callers with requests that are refused, and nodes that are accepted by their key alone: what repeats itself is told once a minute.
+    /// Refused requests from known clients, and peers accepted only by their key. An identical event is logged once a
+    /// minute.
     Refusals,
-    /// Complaints.
+    /// Complaints received from witnesses.
     Complaints,
-    /// Primaries that connect and go.
+    /// Primaries connecting and disconnecting.
     Connections,
-    /// Nodes that connect and go.
+    /// Peers connecting and disconnecting.
     Peers,
-    /// Candidates that ask for votes.
+    /// Refused vote requests.
     Votes,
-    /// Calls of the script for such events that find no room.
+    /// Hooks that run for such events, and hooks dropped because the queue is full.
     Hooks,
-    /// A machine that is late again and again.
+    /// Repeated late wake-ups of this process.
     Lateness,
 }

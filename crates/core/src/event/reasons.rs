@@ -1,5 +1,5 @@
-//! Why things happen, as events tell it: a change of role, the end of a vote, of a worker, or of being primary; each with its words, as in
-//! [`Event`](super::Event).
+//! The reasons that events give: why a role changed, a vote was freed, a worker was killed or a primary gave up. As in
+//! [`Event`](super::Event), each variant carries its message.
 
 use alloc::string::{String, ToString as _};
 
@@ -8,29 +8,29 @@ use serde::{Deserialize, Serialize};
 use crate::time::{Duration, Told, as_ms};
 use crate::types::Role;
 
-/// Why a vote is bound no longer.
+/// Why a vote is no longer bound.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[serde(rename_all = "snake_case")]
 pub enum VoteEnd {
-    /// It was given back.
+    /// The holder released the vote.
     #[error("it was given back")]
     Released,
-    /// Its holder is off for certain.
+    /// The holder is known to be off.
     #[error("that node is off")]
     Fenced,
-    /// Its time is over.
+    /// The vote was not renewed in time.
     #[error("it was not renewed in time")]
     Expired,
 }
 
-/// What follows the unexpected end of a worker.
+/// The daemon's reaction to the unexpected exit of a worker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[serde(rename_all = "snake_case")]
 pub enum WorkerNext {
-    /// A new one for the same role, after a pause.
+    /// Start a new worker for the same role, after a delay.
     #[error("starting a new one")]
     Restart,
-    /// The resource goes back to this role.
+    /// Return the resource to this role.
     #[error("going back to the role {0}")]
     Role(Role),
 }
@@ -39,32 +39,33 @@ pub enum WorkerNext {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[serde(rename_all = "snake_case")]
 pub enum WorkerFault {
-    /// It was told to end, and its time for that is over.
+    /// The worker was asked to exit and did not do so in time.
     #[error("does not end within its time: killing it")]
     DoesNotEnd,
-    /// It stands still: a primary's for about a lease, any other for ten seconds or more. Another one must see to the resource in time.
+    /// The worker hangs: for about one lease on a primary, otherwise for at least ten seconds. A new worker must take
+    /// care of the resource in time.
     #[error("has said nothing for too long: killing it, another one takes its place; this machine may be overloaded")]
     Silent,
 }
 
-/// Why a secondary that has heard enough complaints stays what it is.
+/// Why a secondary does not take over although it has received enough complaints.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[serde(rename_all = "snake_case")]
 pub enum StaysSecondary {
-    /// It has a connection from a primary.
+    /// A primary is connected to this node.
     #[error("a primary is connected")]
     Connected,
-    /// Its own starts have failed lately: the time that is left to wait.
+    /// This node is in the hold-off after failed starts or after yielding. The value is the remaining time.
     #[serde(rename = "holds_off_ms", with = "as_ms")]
     #[error("its starts failed, or it has yielded; holding off for another {:.0}", Told(*.0))]
     HoldsOff(Duration),
-    /// It has not yet finished what its role before asked of it.
+    /// The change from the previous role is not finished.
     #[error("the change to this role is not finished")]
     Changing,
     /// The resource is paused.
     #[error("the resource is paused")]
     Paused,
-    /// The script says that this node is not to have it.
+    /// The script reports that this node is not ready to run the resource.
     #[error("its script says that it is not ready")]
     NotReady,
     /// This node fails the eligibility test, and another one passes it.
@@ -76,19 +77,19 @@ pub enum StaysSecondary {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[serde(rename_all = "snake_case")]
 pub enum GiveUp {
-    /// The resource does not run after this many attempts to start it.
+    /// The resource is not running after this many start attempts.
     #[error("the resource does not run after {0} attempts to start it")]
     StartsFailed(u32),
-    /// It has been started each time, and has ended by itself again.
+    /// The resource keeps exiting unexpectedly after each restart.
     #[error("the resource has ended by itself {times} times within {} minutes", in_minutes(*.within))]
     EndsOften {
-        /// How often.
+        /// The number of unexpected exits.
         times: u32,
-        /// Within this time.
+        /// The time window in which the exits were counted.
         #[serde(rename = "within_ms", with = "as_ms")]
         within: Duration,
     },
-    /// The script could not be started for this long, so nobody knows whether the resource runs.
+    /// The script could not be executed for this long, so the state of the resource is unknown.
     #[serde(rename = "script_fails_for_ms", with = "as_ms")]
     #[error("the script could not be started for {}, and it is not known whether the resource runs", Told(*.0))]
     ScriptFails(Duration),
@@ -98,46 +99,46 @@ pub enum GiveUp {
     /// This node alone is cut off from the network of the resource's address.
     #[error("{0}")]
     NetworkLost(String),
-    /// No remote was connected and nobody polled for this long.
+    /// No remote node was connected and no node polled this one for this long.
     #[serde(rename = "isolated_for_ms", with = "as_ms")]
     #[error("no remote was connected and nobody polled for {}", Told(*.0))]
     Isolated(Duration),
-    /// No majority has renewed the lease.
+    /// No quorum has renewed the lease.
     #[error("no majority has renewed the lease, which ended {} ago", Told(*.late))]
     LeaseLost {
-        /// How long after its end this was noticed.
+        /// The delay between the expiry and its detection.
         #[serde(rename = "late_ms", with = "as_ms")]
         late: Duration,
     },
-    /// The operator wants it on another node.
+    /// An operator requested a switchover to another node.
     #[error("handed over to {to}")]
     HandedOver {
-        /// Which.
+        /// The target of the switchover.
         to: String,
     },
-    /// The operator wants it on another node, which does not get it: `stop` has failed.
+    /// An operator requested a switchover, but the handover did not happen because `stop` failed.
     #[error(
         "it was to be handed over to {to}, but stop has failed: it may still run here, and {to} starts it when the votes for this node are over"
     )]
     NotStopped {
-        /// Which.
+        /// The target of the switchover.
         to: String,
     },
-    /// A remote is primary, too, and has the better priority.
+    /// A remote node is also primary and has a better priority.
     #[error("{remote} is primary with priority {theirs}, better than {ours} here")]
     Outranked {
-        /// The remote.
+        /// The remote node.
         remote: String,
-        /// Its priority.
+        /// The remote node's priority.
         theirs: i32,
-        /// Ours.
+        /// This node's priority.
         ours: i32,
     },
-    /// An operator has had another node start it without the votes for that. They are free for that node now: it could not get them from one that waits
-    /// for its end.
+    /// An operator forced another node to start the resource without votes. Giving up frees the votes for that node,
+    /// which could not get them from a primary that waits for it to stop.
     #[error("an operator has had {remote} start it without votes (--force)")]
     Forced {
-        /// Which.
+        /// The forced node.
         remote: String,
     },
 }
@@ -146,44 +147,44 @@ pub enum GiveUp {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[serde(rename_all = "snake_case")]
 pub enum RoleReason {
-    /// `role_on_start` says so.
+    /// The role comes from `role_on_start`.
     #[error("role_on_start")]
     Start,
-    /// The resource is paused, and this was the role when the daemon ended.
+    /// The resource is paused, and it had this role when the previous daemon exited.
     #[error("it was paused, and had this role before")]
     Paused,
-    /// This was the role when the daemon before has left.
+    /// The role was saved by the previous daemon.
     #[error("it had this role before hastmon was started again")]
     Kept,
-    /// The resource has run on while there was no daemon.
+    /// The resource kept running while there was no daemon.
     #[error("it has run on while hastmon was started again")]
     RunsOn,
-    /// `hastmonctl role`, or who asked over the network.
+    /// The role was set with `hastmonctl role` or over the network. The value names the requester.
     #[error("asked by {0}")]
     Operator(String),
-    /// Complaints, and no connection from a primary.
+    /// Enough complaints were received, and no primary is connected.
     #[error("taking over: no connection from a primary and {complaints} complaints")]
     Takeover {
-        /// How many complaints.
+        /// The number of complaints.
         complaints: u32,
     },
-    /// With the lease: no primary was heard, and a majority has voted for this node.
+    /// Lease mode: the primary was silent, and a quorum has voted for this node.
     #[error("taking over: no primary was heard for {}", Told(*.silent_for))]
     NoPrimary {
-        /// For how long.
+        /// How long the primary was silent.
         #[serde(rename = "silent_for_ms", with = "as_ms")]
         silent_for: Duration,
         /// How many complaints there were. They did not decide.
         #[serde(default)]
         complaints: u32,
     },
-    /// The lease was given back, and no other node is primary.
+    /// The lease was released, and no other node is primary.
     #[error("taking over: the lease was given back")]
     LeaseReleased,
-    /// The primary is off, says the fence script.
+    /// The fence script reports that the primary is off.
     #[error("taking over: {node} is off")]
     Fenced {
-        /// Which node that was.
+        /// The fenced node.
         node: String,
         /// How many complaints there were. They did not decide.
         #[serde(default)]
@@ -192,50 +193,50 @@ pub enum RoleReason {
     /// The primary gave up.
     #[error("{}", gave_up(.0))]
     GaveUp(GiveUp),
-    /// Another primary with a priority at least as good has called.
+    /// Another primary with an equal or better priority has connected.
     #[error("yielding to the primary {to}, whose priority {theirs} is not worse than {ours} here")]
     Yields {
-        /// Who.
+        /// The other primary.
         to: String,
-        /// Its priority.
+        /// The other primary's priority.
         theirs: i32,
-        /// Ours.
+        /// This node's priority.
         ours: i32,
     },
-    /// With the lease: another node that was told to be primary has a priority at least as good.
+    /// Lease mode: another node was given the primary role and has an equal or better priority.
     #[error(
         "handing over to {node}, which was told to be primary: its priority {theirs} is not worse than {ours} here"
     )]
     YieldsTo {
-        /// Which.
+        /// The other node.
         node: String,
-        /// Its priority.
+        /// The other node's priority.
         theirs: i32,
-        /// Ours.
+        /// This node's priority.
         ours: i32,
     },
-    /// It is to be primary when its turn comes.
+    /// The resource is queued and becomes primary when it gets a start slot.
     #[error("until its turn to be primary comes")]
     WaitsForTurn,
-    /// The worker ended in a way that is not to be repeated.
+    /// The worker failed in a way that rules out restarting it in the same role.
     #[error("the worker failed")]
     WorkerFailed,
 }
 
 impl RoleReason {
-    /// Whether a secondary becomes primary by itself.
+    /// Whether a secondary became primary automatically.
     #[must_use]
     pub const fn is_takeover(&self) -> bool {
         matches!(self, Self::Takeover { .. } | Self::NoPrimary { .. } | Self::LeaseReleased | Self::Fenced { .. })
     }
 }
 
-/// A part of a minute counts as a whole one.
+/// Converts to minutes, rounding up.
 pub(super) const fn in_minutes(span: Duration) -> u64 {
     span.as_secs().div_ceil(60)
 }
 
-/// A switchover is nothing that has failed.
+/// Formats the reason. A switchover is not a failure, so it gets no "gave up" prefix.
 fn gave_up(why: &GiveUp) -> String {
     match why {
         GiveUp::HandedOver { .. } => why.to_string(),

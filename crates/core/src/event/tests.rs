@@ -1,4 +1,4 @@
-//! Names, levels and JSON of events.
+//! Tests for the names, levels and JSON form of events.
 
 use super::*;
 use alloc::string::ToString;

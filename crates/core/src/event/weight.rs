@@ -1,4 +1,4 @@
-//! How much each event matters, whom it is told, and which flood it is part of.
+//! Classifies each event: its severity, whether it triggers `notify`, and its rate-limit category.
 
 use super::Event;
 use super::classes::{Flood, Level};
@@ -6,7 +6,7 @@ use super::reasons::{GiveUp, RoleReason};
 use crate::hooks::{Exit, Hook, Outcome};
 
 impl Event {
-    /// Whether peers can cause it as often as they like, and as part of which flood.
+    /// Returns the rate-limit category if peers can trigger this event arbitrarily often.
     pub const fn flood(&self) -> Option<Flood> {
         match self {
             Self::StrangerRefused { .. } => Some(Flood::Strangers),
@@ -23,9 +23,10 @@ impl Event {
         }
     }
 
-    /// Whether somebody is to be told of it who does not look: what runs elsewhere now, or may not run, or may run twice.
+    /// Whether the event triggers the `notify` script: the resource has moved, may not be running, or may be running
+    /// twice.
     pub const fn is_for_notify(&self) -> bool {
-        // For those who use the resource nothing has happened.
+        // The resource kept running, so nothing has changed for its users.
         if matches!(self, Self::RoleChanged { reason: RoleReason::RunsOn, .. }) {
             return false;
         }
@@ -51,11 +52,11 @@ impl Event {
         )
     }
 
-    /// How much it matters.
+    /// Returns the severity of the event.
     pub const fn level(&self) -> Level {
         match self {
             Self::Repeated { last, .. } => last.level(),
-            // What works is in trouble.
+            // The resource is running, but one of its parts reports a problem.
             Self::HookEnded { hook: Hook::Status, outcome: Outcome::Ended(Exit::Code(0)), parts, .. }
                 if !parts.is_empty() =>
             {
@@ -92,9 +93,9 @@ impl Event {
             Self::Disconnected { .. } | Self::Unreachable { .. } | Self::WayLost { .. } | Self::NameUnknown { .. } => {
                 Level::Warning
             }
-            // It complains at each heartbeat, and one line is enough for who reads the log.
+            // The witness complains at every heartbeat; one warning in the log is enough.
             Self::Complaining { count } if *count > 1 => Level::Debug,
-            // With the lease nothing follows from them.
+            // In lease mode, complaints trigger no takeover.
             Self::ComplaintHeard { count, is_advisory: true, .. } if *count > 1 => Level::Debug,
             Self::Complaining { .. } | Self::ComplaintHeard { .. } => Level::Warning,
             Self::StrangerRefused { .. } | Self::CallerRefused { .. } => Level::Warning,
@@ -118,19 +119,19 @@ impl Event {
     }
 }
 
-/// What a hook did as expected matters to those alone who look for a fault.
+/// Returns the severity of a finished hook. An expected result is needed only for troubleshooting.
 const fn level_of_hook(hook: Hook, outcome: &Outcome) -> Level {
     match outcome {
-        // What runs is ended by force, and may have lost what it had not written.
+        // The resource was killed and may have lost unwritten data.
         outcome if matches!(hook, Hook::Kill) && outcome.is_success() => Level::Warning,
         outcome if outcome.is_expected(hook) => Level::Debug,
-        // Done on purpose.
+        // The hook was interrupted on purpose.
         Outcome::CutShort => Level::Info,
         _ => Level::Warning,
     }
 }
 
-/// A role that changes because something has failed matters more than one that was asked for.
+/// Returns the severity of a role change. A change caused by a failure is more severe than a requested one.
 const fn level_of_change(reason: &RoleReason) -> Level {
     match reason {
         RoleReason::GaveUp(GiveUp::HandedOver { .. }) => Level::Info,

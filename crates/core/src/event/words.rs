@@ -1,4 +1,5 @@
-//! Words of events that depend on more than a name or a number. The others stand beside each event.
+//! Helpers for event messages that need more than inserting a name or a number. Simpler messages are written at the
+//! event's definition.
 
 use alloc::format;
 use alloc::string::{String, ToString};
@@ -9,17 +10,17 @@ use super::reasons::StaysSecondary;
 use crate::hooks::Exit;
 use crate::time::{Duration, Told};
 
-/// What was said about it, if anything.
+/// Formats an optional detail as a suffix.
 pub(super) fn said(what: Option<&String>) -> String {
     what.map_or(String::new(), |what| format!(": {what}"))
 }
 
-/// Who may connect, as far as there is room to say so.
+/// Formats the list of hosts that may connect, if there is one.
 pub(super) fn expected(who: &str) -> String {
     if who.is_empty() { String::new() } else { format!("; expected are {who}") }
 }
 
-/// How the fence script has ended.
+/// Describes how the fence script ended.
 pub(super) fn how(exit: &Exit) -> String {
     match exit {
         Exit::NotStarted(why) => why.clone(),
@@ -27,12 +28,12 @@ pub(super) fn how(exit: &Exit) -> String {
     }
 }
 
-/// What the loss of a node means for the others.
+/// Warns if one more node failure would cost the quorum.
 pub(super) const fn what_is_left(is_last: bool) -> &'static str {
     if is_last { ": if another node fails now, the resource may not run" } else { "" }
 }
 
-/// What complaints lead to.
+/// Describes how many complaints a takeover needs, and why this node stays secondary.
 pub(super) fn of_complaints(threshold: u32, is_advisory: bool, stays: Option<StaysSecondary>) -> String {
     let needed = if is_advisory { String::new() } else { format!("; a takeover needs more than {threshold}") };
     needed + &stays.map_or(String::new(), |why| format!("; staying secondary: {why}"))
@@ -49,7 +50,7 @@ pub(super) fn no_majority(why: &str) -> String {
     format!("no majority votes for this node ({why})")
 }
 
-/// Why a resource that is paused does not run on without its worker.
+/// Explains why a paused resource cannot keep running without its worker.
 pub(super) fn why_stopped(kept: usize, of: usize, is_busy: bool) -> String {
     if is_busy {
         return "the script was at work on it".to_string();
@@ -60,7 +61,7 @@ pub(super) fn why_stopped(kept: usize, of: usize, is_busy: bool) -> String {
     format!("only {kept} of {of} votes are kept for this node, so another one could start it")
 }
 
-/// Which resources need a name, and what they do without.
+/// Lists the resources that need an unresolved host name, and says whether its previous addresses stay in use.
 pub(super) fn needed_for(resources: &[String], was_known: bool) -> String {
     let resources = if resources.is_empty() { "all".to_string() } else { resources.join(", ") };
     let meanwhile = if was_known { ", going on with what it was" } else { "" };
@@ -71,7 +72,7 @@ pub(super) fn listed(addresses: &[IpAddr]) -> String {
     addresses.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
 }
 
-/// What a change of the configuration means for what runs.
+/// Describes how a configuration change affects the running resource.
 pub(super) const fn what_follows(restart: bool, after_pause: bool) -> &'static str {
     match (restart, after_pause) {
         (_, true) => {
@@ -82,7 +83,7 @@ pub(super) const fn what_follows(restart: bool, after_pause: bool) -> &'static s
     }
 }
 
-/// What a worker does whose daemon has left.
+/// Describes what a worker does without its daemon.
 pub(super) fn without_daemon(span: Duration, fenced_in: Option<Duration>) -> String {
     if span.is_zero() {
         return "ending this worker".to_string();

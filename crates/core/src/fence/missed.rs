@@ -1,14 +1,15 @@
-//! Whom a node misses, as it tells the others.
+//! A node's report to its peers about a node that it misses.
 
 use alloc::string::String;
 
-/// A node that had the vote of another one, has not given it back, and has not been heard there for a whole lease.
+/// A node that got the reporter's vote, has not released it, and has not been heard by the reporter for a full lease
+/// time.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Missed {
-    /// Which.
+    /// The name of the missed node.
     pub node: String,
-    /// The epoch for which it had the vote.
+    /// The epoch for which the node had the vote.
     pub epoch: u64,
-    /// The fence script is being called for it.
+    /// The reporter is running the fence script for this node.
     pub is_fenced: bool,
 }

@@ -1,7 +1,7 @@
-//! What the resources of a node know together of other hosts: the fence script hits a whole host, whichever resource has it called.
+//! Fencing state shared by all resources of a node. The fence script affects a whole host, whichever resource runs it.
 //!
-//! Two hosts that each hold some of the resources, and do not hear each other, would have each other turned off at the same moment. Decides which of them
-//! goes first, in the same way on both, and for which resources one call counts.
+//! Two partitioned hosts that each hold some resources would fence each other at the same moment. This module decides
+//! which host goes first, with the same result on both, and for which resources one run of the script counts.
 
 use alloc::collections::BTreeMap;
 use alloc::string::{String, ToString};
@@ -15,11 +15,12 @@ use crate::time::Instant;
 
 #[derive(Debug, Default)]
 pub(crate) struct Rivals {
-    /// The resources of two nodes that one of them holds.
+    /// The two-node resources that currently have a holder.
     held: BTreeMap<String, Held>,
-    /// When anything has come from each node, last, and whether its daemon was being stopped by its last answer.
+    /// For each node: when it was last heard, and whether its latest reply said that its daemon is shutting down.
     heard: BTreeMap<String, (Instant, bool)>,
-    /// The last call of each shared script for each node. A switch takes few callers at a time, and a dead host may have held a thousand resources.
+    /// The latest run of each shared script for each node. A power switch accepts few clients at a time, and a dead
+    /// host may have held a thousand resources.
     calls: Vec<Call>,
 }
 
@@ -27,11 +28,11 @@ pub(crate) struct Rivals {
 struct Held {
     other: String,
     is_there: bool,
-    /// So long after a cut a holder that goes first has had the other one turned off.
+    /// The time after a partition within which a holder that goes first has fenced its peer.
     fences_within: Duration,
 }
 
-/// A call that counts for all resources that share its script.
+/// A run of a fence script. It counts for all resources that share the script.
 #[derive(Debug)]
 pub(crate) struct Call {
     script: String,
@@ -53,7 +54,7 @@ fn shared_script(settings: &Resource) -> Option<&str> {
 }
 
 impl Rivals {
-    /// The other node of a resource of two, and who holds it from now on; `None`: nobody.
+    /// Records the peer and the current holder of a two-node resource. `held` is `None` if there is no holder.
     pub(crate) fn note(&mut self, settings: &Resource, held: Option<(&str, &str)>) {
         let Some((other, holder)) = held else {
             self.held.remove(&settings.name);
@@ -72,34 +73,36 @@ impl Rivals {
         self.held.values().filter(move |held| held.other == other && held.is_there == is_there)
     }
 
-    /// How long after a cut `other` has had this host turned off for what it holds, if it goes first.
+    /// The time after a partition within which `other`, if it goes first, has fenced this host for a resource that it
+    /// holds.
     pub(crate) fn fences_within(&self, other: &str) -> Option<Duration> {
         self.held(other, true).map(|held| held.fences_within).min()
     }
 
-    /// Whether this node goes before `other`: it holds more of the resources of these two, or as many and has the first name. `None`: neither holds any.
+    /// Whether this node fences before `other`: it holds more of their two-node resources, or equally many and its name
+    /// sorts first. `None` if neither holds any.
     pub(crate) fn goes_first(&self, me: &str, other: &str) -> Option<bool> {
         let (ours, theirs) = (self.held(other, false).count(), self.held(other, true).count());
         (ours + theirs > 0).then(|| ours > theirs || (ours == theirs && me < other))
     }
 
-    /// Something has come over a link, for whichever resource. `ends`: whether its daemon is being stopped, if it tells. Names that nobody listens for
-    /// take no room.
+    /// Records a message from `node`, for any resource. `ends` is whether its daemon is shutting down, if the message
+    /// says so. Nodes that no resource listens for are not stored.
     pub(crate) fn note_heard(&mut self, now: Instant, node: &str, ends: Option<bool>) {
         self.heard.get_mut(node).into_iter().for_each(|heard| *heard = (now, ends.unwrap_or(heard.1)));
     }
 
-    /// Whether the daemon of a node that is silent was stopped in order.
+    /// Whether the latest reply of `node` said that its daemon is shutting down in order.
     pub(crate) fn has_ended(&self, node: &str) -> bool {
         self.heard.get(node).is_some_and(|(_, ends)| *ends)
     }
 
-    /// When a node was heard last, since this was asked first.
+    /// Returns when `node` was last heard. The first call starts tracking the node.
     pub(crate) fn listen_for(&mut self, node: &str) -> Instant {
         self.heard.get(node).copied().unwrap_or_else(|| *self.heard.entry(node.to_string()).or_default()).0
     }
 
-    /// The fence script of a resource is called for a node.
+    /// Records that a resource runs its fence script for `node`.
     pub(crate) fn note_call(&mut self, now: Instant, settings: &Resource, node: &str) {
         let Some(script) = shared_script(settings) else { return };
         self.calls.retain(|call| call.script != script || call.node != node);
@@ -107,7 +110,8 @@ impl Rivals {
         self.calls.push(Call { script, node, resource, began: now, stage: CallStage::Runs });
     }
 
-    /// It has ended, or was not called. Says whether other resources may count on it now.
+    /// Records that the script has exited or was skipped. Returns whether other resources may now treat the node as
+    /// fenced.
     pub(crate) fn end_call(&mut self, now: Instant, resource: &str, node: &str, is_off: bool) -> bool {
         let is_it = |call: &&mut Call| call.resource == resource && call.node == node && call.stage == CallStage::Runs;
         let Some(call) = self.calls.iter_mut().find(is_it) else { return false };
@@ -115,7 +119,7 @@ impl Rivals {
         is_off
     }
 
-    /// The last call for a node that counts for this resource.
+    /// The latest run for `node` that counts for this resource.
     pub(crate) fn call(&self, settings: &Resource, node: &str) -> Option<&Call> {
         self.calls.iter().find(|call| Some(call.script.as_str()) == shared_script(settings) && call.node == node)
     }

@@ -9,7 +9,7 @@ pub(super) fn named(name: &str) -> Resource {
     Resource { name: name.to_string(), ..Node::new(&["b"]).settings }
 }
 
-/// Node `a` among others: heartbeat 1 s, lease 3 s.
+/// Node `a` in a cluster, with heartbeat 1 s and lease 3 s.
 struct Node {
     settings: Resource,
     voters: Voters,
@@ -42,7 +42,7 @@ impl Node {
         }
     }
 
-    /// `b` holds the lease, and is heard for the last time.
+    /// Creates the node at the moment when the holder `b` is heard for the last time.
     fn of(others: &[&str]) -> Self {
         let mut node = Self::new(others);
         node.fence.voted("b", 4, s(4));
@@ -64,7 +64,8 @@ impl Node {
         self.fence.decide(self.now, &view)
     }
 
-    /// As the main daemon does: at each deadline. The calls, with the time since the start.
+    /// Advances time and decides at each deadline, as the daemon does. Returns the fence runs with their time since the
+    /// start.
     fn wait(&mut self, span: Duration) -> Vec<(Duration, String)> {
         let until = self.now + span;
         let mut calls = Vec::new();
@@ -77,14 +78,14 @@ impl Node {
         calls
     }
 
-    /// Another resource, with this script, has had `b` turned off.
+    /// Simulates another resource fencing `b` with `script`.
     fn turned_off_by(&mut self, script: &str) {
         let other = Resource { name: "db".to_string(), fence: Some(script.to_string()), ..self.settings.clone() };
         self.rivals.note_call(self.now, &other, "b");
         assert!(self.rivals.end_call(self.now, "db", "b", true));
     }
 
-    /// So many others miss `b`, and so many hear it.
+    /// Sets the peers' reports: `missing` peers miss `b`, and `hearing` peers hear it.
     fn told(&mut self, missing: usize, hearing: usize) {
         let others = self.voters.iter().filter(|node| !["a", "b"].contains(node)).map(ToString::to_string);
         let witnesses: Vec<String> = others.take(missing + hearing).collect();
@@ -174,7 +175,7 @@ fn a_call_that_fails_is_made_again_with_longer_and_longer_pauses_while_its_reaso
         node.fence.on_exit(node.now, "b", false);
     }
     assert_eq!(calls, [3, 9, 19, 39, 79, 139, 199, 259, 319, 379]);
-    // Another node hears it again.
+    // A peer hears `b` again.
     node.told(0, 1);
     assert_eq!(node.wait(s(300)), []);
 }
@@ -215,7 +216,7 @@ fn of_two_nodes_the_holder_goes_first_and_who_never_heard_the_other_does_nothing
     holder.fence.heard(holder.now, "b", true);
     assert_eq!(holder.wait(s(60)), [(ms(63_030), "b".to_string())]);
     let mut other = Node::of(&["b"]);
-    // Two heartbeats and 5 s later.
+    // The standby waits two heartbeats and 5 s longer.
     assert_eq!(other.wait(s(60)), [(ms(10_030), "b".to_string())]);
     assert_eq!(other.fence.off(), None);
     other.fence.on_exit(other.now, "b", true);
@@ -239,7 +240,7 @@ fn of_two_nodes_that_each_hold_something_the_one_with_more_goes_first() {
     }
 }
 
-/// Whatever is tried in vain, and however long that takes.
+/// This must hold however often the script fails, and however long it takes.
 #[test]
 fn two_nodes_that_miss_each_other_never_call_at_the_same_time() {
     let calls = |theirs: &[&str], takes: u64| {
@@ -281,7 +282,7 @@ fn a_call_for_one_of_two_nodes_ends_when_that_is_heard_again() {
     assert_eq!(node.wait(s(2)), []);
 }
 
-/// Later it would hit a host that starts again, and a switch takes few callers at a time.
+/// A later run would hit a host that is rebooting, and a power switch accepts few clients at a time.
 #[test]
 fn a_node_is_turned_off_once_for_all_resources() {
     let mut node = Node::of(&["b"]);
@@ -321,7 +322,7 @@ fn after_an_outage_a_witness_counts_when_it_has_been_heard_for_a_whole_lease() {
     let told = Testimony::of(START + ms(11_501), &settings, Voters::of(&settings).digest(), [old].into_iter());
     assert!(told.missed.is_empty(), "what was said long ago may not be so any more");
     assert_eq!(of(&Heard { voters: 77, ..heard.clone() }, s(3)), None, "it counts other nodes");
-    // One of an older version tells how long its vote is bound, and nothing else.
+    // An older version reports only how long its vote stays bound.
     let older = |left| Heard { misses: None, bound: Some("b".to_string()), bound_for: left, epoch: 4, ..heard.clone() };
     assert_eq!((of(&older(ms(1_001)), s(9)), of(&older(s(1)), s(9))), (None, Some((1, 1))));
 }

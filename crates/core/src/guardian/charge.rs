@@ -1,4 +1,4 @@
-//! What a guardian is told first.
+//! The start parameters of a worker, and the reasons for its orderly exit.
 
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -10,38 +10,40 @@ use crate::config::Resource;
 use crate::started::Started;
 use crate::types::Role;
 
-/// All that a guardian needs to begin.
+/// Everything that a worker needs to start.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Charge {
     /// The name of this node.
     pub node: String,
-    /// The resource, without a key. Boxed: each copy on the stack takes pages that a process keeps.
+    /// The configuration of the resource, without its key. Boxed, because each copy on the stack uses memory pages that
+    /// the process then keeps.
     pub resource: Box<Resource>,
-    /// For its title and the environment of hooks.
+    /// The role, for the process title and the environment of hooks.
     pub role: Role,
-    /// Leases are in use: calls that a killed guardian has left get no grace.
+    /// Leases are in use, so hooks left running by a killed worker get no grace period.
     pub in_haste: bool,
-    /// It stops what another one has left running under a lease, and does nothing else.
+    /// This worker only stops a resource that another worker left running under a lease.
     pub only_stops: bool,
-    /// It tries a `stop` again of which the administrator knows that it fails.
+    /// This worker retries a `stop` whose failure has already been reported to the administrator.
     pub is_again: bool,
-    /// It is to run the resource, or to stop it in time: its process does not wait behind those that stand by.
+    /// This worker must run the resource or stop it in time, so its process is started ahead of those of standbys.
     pub is_urgent: bool,
-    /// All briefs so far, as one.
+    /// All requests so far, merged into one.
     pub first: Brief,
 }
 
-/// Why a guardian has ended in order.
+/// Why a worker exited in an orderly way.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Parting {
     /// Nothing is left to do.
     Done,
-    /// It has not begun: the guardian before it could not stop what this other script has started.
+    /// The worker did not start, because the previous worker could not stop what this different script had started.
     Found(Started),
 }
 
 impl Charge {
-    /// A brief comes while another guardian of this resource still runs. False: this one shall not begin at all.
+    /// Merges a request that arrives while another worker of this resource is still running. Returns false if this
+    /// worker should not start at all.
     pub fn hear(&mut self, brief: Brief) -> bool {
         let first = &mut self.first;
         (first.number, first.permit) = (brief.number, brief.permit);
@@ -50,8 +52,10 @@ impl Charge {
         self.only_stops || !first.will.as_ref().is_some_and(|will| will.is_ending)
     }
 
-    /// A guardian of the daemon before was to stop what it ran, and has ended; `noted`: what it says may still run. This one does not begin where it was to
-    /// stop what has stopped, or would not find what has not.
+    /// Decides whether to skip starting, after a worker of the previous daemon has exited that was to stop its
+    /// resource. `noted` is what that worker recorded as possibly still running. This worker does not start if its only
+    /// task was to stop a resource that has stopped, or if its own script is a different one and would not find what is
+    /// still running.
     pub fn why_not_begin(&self, noted: Option<Started>) -> Option<Parting> {
         match noted {
             None => self.only_stops.then_some(Parting::Done),

@@ -1,4 +1,4 @@
-//! What happens to a guardian, and what it wants its process to do.
+//! The inputs of the worker's state machine, and the actions that it asks its process to perform.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -8,56 +8,60 @@ use crate::event::Event;
 use crate::hooks::{Call, Exit};
 use crate::time::Duration;
 
-/// What happens to a guardian.
+/// An input to the worker's state machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Input {
     /// A deadline has passed, or was moved.
     Timer,
-    /// Its daemon has spoken. After [`DaemonGone`](Self::DaemonGone) that is the next one, which has adopted it.
+    /// A request from the daemon. After [`DaemonGone`](Self::DaemonGone), it comes from a new daemon that has adopted
+    /// the worker.
     Brief(Brief),
     /// The daemon is gone.
     DaemonGone,
-    /// No daemon will adopt it: none could find it, or the next one does not have the resource, or goes on with its end.
+    /// No daemon will adopt this worker: no daemon could find it, or the new daemon does not have the resource, or
+    /// takes over the task of stopping it.
     Dismissed,
-    /// The process of a hook has ended.
+    /// The process of a hook has exited.
     HookExited {
-        /// Which call.
+        /// The id of the hook run.
         id: u64,
-        /// How.
+        /// How the process exited.
         exit: Exit,
-        /// The last lines that it has printed.
+        /// The last lines of its output.
         output: Vec<String>,
     },
-    /// The fence script has ended that was to turn this node off: how, and what it said on standard error.
+    /// The fence script that was run against this node has exited. Contains its exit status and its standard error
+    /// output.
     FenceExited(Exit, Vec<String>),
-    /// What was asked for with [`Action::Watch`] is watched, which does for so long.
+    /// The monitoring requested with [`Action::Watch`] is active, and can replace `status` for this long.
     Watched(Duration),
-    /// What is watched is not as it was.
+    /// The monitored resource has changed.
     Noticed,
 }
 
-/// What the process of a guardian shall do.
+/// An action that the worker's process must perform.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Action {
-    /// Start the script; tell of its end with [`Input::HookExited`].
+    /// Start the script, and report its exit with [`Input::HookExited`].
     RunHook(Call),
-    /// Send TERM to the process group of a call.
+    /// Send TERM to the process group of a hook run.
     TerminateHook(u64),
-    /// Send KILL to the process group of a call.
+    /// Send KILL to the process group of a hook run.
     KillHook(u64),
-    /// Tell with [`Input::Noticed`] when the resource changes, if that can be seen, until the next `start` or `stop`.
+    /// Monitor the resource, if possible, until the next `start` or `stop`. Report a change with [`Input::Noticed`].
     Watch {
-        /// It runs now.
+        /// Whether the resource is running now.
         runs: bool,
     },
-    /// Tell the daemon. None may be lost.
+    /// Send a report to the daemon. No report may be lost.
     Tell(Account),
-    /// Call the fence script for this node, within `fence_timeout`; tell of its end with [`Input::FenceExited`].
+    /// Run the fence script against this node, limited to `fence_timeout`, and report its exit with
+    /// [`Input::FenceExited`].
     FenceMyself,
     /// Reboot this host, without waiting for anything.
     Reboot,
-    /// Tell the administrator.
+    /// Log an event for the administrator.
     Event(Event),
-    /// All is done: end the process.
+    /// Exit the process: all work is done.
     Exit,
 }

@@ -1,12 +1,15 @@
-//! The heart of a guardian: it runs the hooks that it is told to run, and ends the resource when its [`Permit`] does.
+//! The part of the worker that enforces the lease deadline: it runs the requested hooks, and stops the resource when
+//! the [`Permit`] expires.
 //!
-//! It knows no role, no other node and no vote. Whoever lends the lease speaks to it by permits alone. Safety rests on two promises: the lender is bound
-//! beyond `until` + `budget`, and by then the guardian has ended the resource or said that it could not, whatever it is told meanwhile.
+//! The runner knows nothing about roles, other nodes or votes. It learns about the lease only through permits. Safety
+//! rests on two guarantees. First, the voters stay bound beyond `until` + `budget`. Second, by that time the worker has
+//! stopped the resource or reported that it could not, whatever requests arrive in the meantime.
 //!
 //! ```text
-//! Open     a new permit: Open.   `until` passes, or `close`: Ending
-//! Ending   `stop`; from `until` on `kill`, behind no other hook. Checked and tried again.   Stopped, or no try left: Closed
-//! Closed   nothing is started any more.   `close`: Ending
+//! Open      A new permit keeps it Open. When `until` passes, or on `close`: Stopping.
+//! Stopping  Runs `stop`; from `until` on `kill`, ahead of all other hooks. Checks and retries.
+//!           When the resource has stopped, or no attempt is left: Closed.
+//! Closed    Starts nothing any more. On `close`: Stopping.
 //! ```
 
 use alloc::vec::Vec;
@@ -17,21 +20,22 @@ use crate::hooks::{Exit, Finished, Hook, HookAction, HookQueue, Limits, Outcome,
 use crate::lease::rules::{Rule, is_off};
 use crate::time::{Duration, Instant};
 
-/// A `stop` that fails is called at most this often: after that somebody must look.
+/// A failing `stop` is attempted at most this many times. After that, an administrator must check it.
 pub(crate) const LAST_STOP_TRIES: u32 = 3;
-/// The pause between these calls: what is short for a moment (processes, memory) may be there again.
+/// The delay between `stop` attempts, so that a brief shortage of processes or memory can pass.
 pub(crate) const LAST_STOP_PAUSE: Duration = Duration::from_secs(1);
 const EXPIRED: &str = "the lease is over";
 
-/// What the guardian wants done or told.
+/// An output of the runner, for the worker to carry out or report.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Step {
     Hook(HookAction),
     /// The resource is being stopped.
     Stopping,
-    /// It has ended.
+    /// The resource has stopped.
     Closed,
-    /// It may still run when another node starts it. `is_news`: that was not said before.
+    /// The resource may still be running when another node starts it. `is_news` is set if this has not been reported
+    /// before.
     Failed {
         is_news: bool,
     },
@@ -45,26 +49,27 @@ enum Stage {
     Closed,
 }
 
-/// The tries to end the resource.
+/// The state of the attempts to stop the resource.
 #[derive(Debug)]
 struct Tries {
     since: Instant,
     reason: Reason,
     count: u32,
     again_at: Option<Instant>,
-    /// The end of a permit that has been acted on. An answer that comes late may bring another one.
+    /// The permit expiry that has already been acted on. A late vote reply may still bring a permit with another expiry
+    /// time.
     expired: Option<Instant>,
-    /// The last one was a `kill` that the script may know no more.
+    /// The last attempt was a `kill`, which the script may no longer support.
     was_doubtful: bool,
 }
 
 #[derive(Debug, Default)]
 pub(crate) struct Runner {
     hooks: HookQueue,
-    /// Those of the configuration.
+    /// The configured hook timeouts.
     limits: Limits,
     permit: Option<Permit>,
-    /// The last one that a permit has named.
+    /// The last epoch that a permit has named.
     pub(super) epoch: Option<u64>,
     stage: Stage,
     /// There is no time for a clean `stop`.
@@ -93,8 +98,9 @@ impl Runner {
         self.permit
     }
 
-    /// The lease was won or renewed; one that is lost ends now. `None`: there is none, and nothing is guarded.
-    /// The lender waits no longer than it has promised, whatever the file says by now.
+    /// Sets the permit after the lease was won or renewed; the permit of a lost lease expires now. With `None` there is
+    /// no lease and no deadline. The stop timeout is capped to the permit's stop budget, because the voters wait no
+    /// longer than they promised, whatever the configuration says by now.
     pub(crate) fn set_permit(&mut self, permit: Option<Permit>) {
         self.permit = permit;
         self.epoch = permit.and_then(|permit| permit.epoch.or(self.epoch));
@@ -118,7 +124,7 @@ impl Runner {
         self.in_haste
     }
 
-    /// What the daemon is told.
+    /// The status that is reported to the daemon.
     pub(crate) fn is(&self) -> Is {
         Is {
             is_closed: !self.is_open(),
@@ -129,7 +135,7 @@ impl Runner {
         }
     }
 
-    /// When the permit has ended, if it has.
+    /// The expiry time of the permit, if it has passed.
     pub(crate) fn expired(&self, now: Instant) -> Option<Instant> {
         self.until().filter(|until| now >= *until)
     }
@@ -138,7 +144,8 @@ impl Runner {
         self.permit.filter(|_| !is_off(Rule::StopAtEnd)).map(|permit| permit.until)
     }
 
-    /// Runs a hook after those before it.
+    /// Queues a hook behind those already queued. Only notifications are accepted while stopping, and no `start` once
+    /// the runner is no longer open.
     pub(crate) fn run(&mut self, now: Instant, hook: Hook, reason: Reason) {
         self.look_at_the_clock(now);
         let is_in_the_way = self.is_ending() && !hook.is_notice();
@@ -147,19 +154,20 @@ impl Runner {
         }
     }
 
-    /// Another node may start the resource at any moment: from now on it is killed, where the script knows how.
+    /// From now on, uses `kill` instead of `stop` if the script supports it, because another node may start the
+    /// resource at any moment.
     pub(crate) const fn hurry(&mut self) {
         self.in_haste = true;
     }
 
-    /// The resource is known not to run.
+    /// Records that the resource is known not to run.
     pub(crate) const fn note_stopped(&mut self) {
         (self.in_haste, self.has_failed, self.kill_failed) = (false, false, false);
     }
 
-    /// Calls `stop` once, whatever hook runs.
+    /// Runs `stop` (or `kill`) once, interrupting any other hook.
     pub(crate) fn stop(&mut self, now: Instant, reason: Reason) {
-        // One more try does not make it look well.
+        // After a failure, another attempt must not change the state from failed back to stopping.
         self.steps.extend((!self.has_failed).then_some(Step::Stopping));
         let is_late = self.expired(now).is_some();
         self.in_haste |= is_late;
@@ -174,7 +182,8 @@ impl Runner {
         });
     }
 
-    /// The file may have lost its `kill_timeout` while the lender still waits no longer than that was. Then `kill` and `stop` are tried by turns.
+    /// Whether `kill` may be used. A reload may have removed `kill_timeout` while the voters still wait only for that
+    /// time. In that case `kill` and `stop` are tried alternately.
     fn may_kill(&self) -> bool {
         let is_promised =
             self.permit.is_some_and(|Permit { budget, .. }| budget.kills && budget.span < self.limits.stop);
@@ -182,7 +191,7 @@ impl Runner {
             || (is_promised && matches!(self.stage, Stage::Ending(Tries { was_doubtful: false, .. })))
     }
 
-    /// Ends the resource: [`Step::Closed`] or [`Step::Failed`] follows.
+    /// Stops the resource for good. [`Step::Closed`] or [`Step::Failed`] follows.
     pub(crate) fn close(&mut self, now: Instant, reason: Reason) {
         if !self.is_ending() {
             let expired = self.expired(now);
@@ -199,13 +208,14 @@ impl Runner {
         }
     }
 
-    /// The process of a call has ended.
+    /// Handles the exit of a hook's process.
     pub(crate) fn on_exit(&mut self, now: Instant, id: u64, exit: Exit) {
         self.look_at_the_clock(now);
         self.queue(now, |hooks, out| hooks.on_exit(now, id, exit, out));
     }
 
-    /// Acts on the end of the permit. It comes before all news: those may have waited while this process was frozen.
+    /// Acts on the expiry of the permit. This runs before any input is handled, because the input may have been queued
+    /// while this process was frozen.
     pub(crate) fn look_at_the_clock(&mut self, now: Instant) {
         let Some(until) = self.expired(now) else { return };
         match &mut self.stage {
@@ -216,7 +226,8 @@ impl Runner {
             Stage::Ending(tries) if tries.expired != Some(until) => {
                 (tries.expired, tries.again_at, self.kill_failed) = (Some(until), None, false);
                 if self.permit.is_some_and(|permit| now >= until + permit.budget.span) {
-                    // This process was frozen. The `stop` may have worked meanwhile: no reason yet to reboot.
+                    // This process was frozen. The `stop` may have succeeded in the meantime, so there is no reason to
+                    // reboot yet.
                     tries.since = now;
                 }
                 if !(is_off(Rule::KillAtEnd) && self.hooks.has(Hook::Stop)) {
@@ -227,7 +238,7 @@ impl Runner {
         }
     }
 
-    /// Acts on all times that have passed.
+    /// Acts on all deadlines that have passed.
     pub(crate) fn on_timer(&mut self, now: Instant) {
         self.look_at_the_clock(now);
         self.queue(now, |hooks, out| hooks.on_timer(now, out));
@@ -242,7 +253,7 @@ impl Runner {
         }
     }
 
-    /// When the permit ends, unless that has been acted on.
+    /// When the permit expires, unless that expiry has already been acted on.
     pub(crate) fn permit_ends(&self) -> Option<Instant> {
         match &self.stage {
             Stage::Open => self.until(),
@@ -251,16 +262,17 @@ impl Runner {
         }
     }
 
-    /// When [`on_timer`](Self::on_timer) wants to be called next, beside that.
+    /// When [`on_timer`](Self::on_timer) must be called next, apart from the expiry of the permit.
     pub(crate) fn next_deadline(&self) -> Option<Instant> {
         let again_at = if let Stage::Ending(tries) = &self.stage { tries.again_at } else { None };
         [again_at, self.budget_ends(), self.hooks.next_deadline()].into_iter().flatten().min()
     }
 
-    /// When another node may start what this one is still ending.
+    /// When the stop budget runs out, so that another node may start the resource that this node is still stopping.
     fn budget_ends(&self) -> Option<Instant> {
         let Stage::Ending(tries) = &self.stage else { return None };
-        // After this process was frozen past the end of its permit it is too late already, but `stop` may well work.
+        // If this process was frozen past the expiry of its permit, it is already too late, but `stop` may well
+        // succeed: give it a full budget.
         self.permit.filter(|_| !self.has_failed).map(|permit| permit.until.max(tries.since) + permit.budget.span)
     }
 
@@ -269,7 +281,7 @@ impl Runner {
         self.steps.push(Step::Failed { is_news });
     }
 
-    /// Turns to the queue of hooks, and looks at those that have ended by that.
+    /// Applies an operation to the hook queue, then handles the hooks that finished as a result.
     fn queue(&mut self, now: Instant, turn: impl FnOnce(&mut HookQueue, &mut Vec<HookAction>)) {
         let (mut actions, mut ended) = (Vec::new(), Vec::new());
         turn(&mut self.hooks, &mut actions);
@@ -285,7 +297,7 @@ impl Runner {
         ended.iter().for_each(|finished| self.on_finished(now, finished));
     }
 
-    /// A `stop` that fails is checked with `status`, and tried again.
+    /// Handles a finished hook while stopping. A failed `stop` is checked with `status` and then retried.
     fn on_finished(&mut self, now: Instant, finished: &Finished) {
         let Stage::Ending(tries) = &mut self.stage else { return };
         if finished.hook.ends() {
@@ -293,7 +305,7 @@ impl Runner {
         }
         let is_stopped = match finished.hook {
             Hook::Stop | Hook::Kill if finished.outcome.is_success() && !tries.was_doubtful => true,
-            // It has said that it does not know it.
+            // The script has rejected the `kill`, so it does not support it.
             Hook::Kill if tries.was_doubtful && !finished.outcome.is_success() => false,
             Hook::Stop | Hook::Kill => {
                 self.in_haste = true;

@@ -1,4 +1,5 @@
-//! A guardian whose daemon is the test: what it does as it is told, and what it does by the last will.
+//! Tests of the worker, with the test acting as its daemon: how it executes requests, and how it follows its orphan
+//! policy.
 
 use alloc::vec;
 
@@ -18,7 +19,7 @@ fn permit(span: Duration) -> Permit {
     Permit { epoch: Some(4), until: START + span, budget: Budget { span: s(1), kills: false } }
 }
 
-/// That of a primary that holds the lease and runs the resource.
+/// The orphan policy of a primary that holds the lease and runs the resource.
 fn waits() -> Will {
     Will { state: State::Run, waits: Some(Heritage::default()), stops: true, ..Will::default() }
 }
@@ -46,7 +47,7 @@ impl Bench {
         Self { guardian, now: START, prolonged: None, log }
     }
 
-    /// Its permit lasts for 3 s.
+    /// A worker whose permit lasts 3 s.
     fn new(will: Will) -> Self {
         Self::of(charge(Some(permit(s(3))), will))
     }

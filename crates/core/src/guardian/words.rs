@@ -1,4 +1,5 @@
-//! What a daemon and a guardian say to each other. A guardian outlives an upgrade of its daemon, so these only grow, by fields that have a default.
+//! The messages between a daemon and a worker. A worker outlives an upgrade of its daemon, so these types may change
+//! only by gaining fields that have a default.
 
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -13,140 +14,146 @@ use crate::started::Started;
 use crate::time::{Duration, Instant};
 use crate::types::State;
 
-/// The time that a restart of the daemon has at least: it needs some on a busy machine, however short the heartbeats are.
+/// The minimum time allowed for a restart of the daemon. A restart takes a while on a busy host, however short the
+/// heartbeat interval is.
 pub(crate) const RESTART_TIME: Duration = Duration::from_secs(2);
 
 /// The right to run the resource on this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Permit {
-    /// `None`: the lease is that of an earlier tenure, which may have given it back. What runs goes on; nothing is started.
+    /// The epoch of the lease. `None` if the lease belongs to an earlier role machine, which may have released it: a
+    /// running resource may continue, but nothing may be started.
     pub epoch: Option<u64>,
-    /// The resource may run until then.
+    /// The resource may run until this time.
     pub until: Instant,
-    /// Its end after that.
+    /// The time allowed for stopping the resource after `until`.
     pub budget: Budget,
 }
 
-/// A message of the daemon. Each is answered with an [`Account`].
+/// A message from the daemon to a worker. Each one is answered with an [`Account`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Brief {
-    /// Counts from 1 for each daemon and guardian.
+    /// Sequence number, starting at 1 for each pair of daemon and worker.
     pub number: u64,
-    /// In force from now on. `None`: nothing is guarded.
+    /// The permit in effect from now on. `None` means that there is no deadline to enforce.
     pub permit: Option<Permit>,
-    /// `None`: as before.
+    /// What to do if the daemon is lost. `None` means no change.
     pub will: Option<Box<Will>>,
-    /// To be done in this order.
+    /// The commands, to be executed in this order.
     pub commands: Vec<Command>,
 }
 
-/// One thing that a guardian is to do.
+/// A command for a worker.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
-    /// Run a hook after those before it.
+    /// Run a hook after those already queued.
     Run(Hook, Reason),
-    /// Call `stop` once, whatever hook runs.
+    /// Run `stop` once, interrupting any other hook.
     Stop(Reason),
-    /// End the resource, check that, and start nothing any more.
+    /// Stop the resource, verify that it has stopped, and start nothing afterwards.
     Close(Reason),
-    /// Another node may start the resource at any moment: it is killed, where the script knows how.
+    /// Use `kill` instead of `stop` if the script supports it, because another node may start the resource at any
+    /// moment.
     Hurry,
-    /// `status` has just said whether the resource runs: tell when that changes.
+    /// Monitor the resource and report a change. The value is whether the resource runs, as `status` has just reported.
     Watch(bool),
-    /// New settings, with the same `exec` and without a key.
+    /// Apply a new configuration. It has the same `exec`, and no key.
     Reconfigure(Box<Resource>),
     /// Exit, and leave the resource as it is.
     Leave,
 }
 
-/// The last will of a daemon: it decides beforehand what its guardian does without it.
+/// What a worker does if it loses its daemon. The daemon decides this in advance.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Will {
-    /// What is known of the resource here.
+    /// The known state of the resource on this node.
     pub state: State,
-    /// The tenure is ending. A guardian that still waits for the one before it need not begin.
+    /// The role machine is shutting down. A worker that is still waiting for its predecessor need not start.
     pub is_ending: bool,
-    /// Wait for the next daemon, and give it this.
+    /// If set, wait for the next daemon and pass it this lease data.
     pub waits: Option<Heritage>,
-    /// End the resource before the exit, unless a daemon comes.
+    /// Stop the resource before exiting, unless a new daemon adopts the worker.
     pub stops: bool,
-    /// So many of so many votes are kept for it without end.
+    /// How many votes, out of how many, are pinned to this node without a time limit.
     pub kept: Option<(usize, usize)>,
 }
 
-/// What the next daemon needs beside the permit to go on with the lease.
+/// The data that the next daemon needs, in addition to the permit, to continue the lease.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Heritage {
-    /// The epoch of the permit can be renewed on these terms. `None`: it takes new votes.
+    /// The terms on which the permit's epoch can be renewed. `None` if new votes are needed.
     pub terms: Option<Terms>,
-    /// The resource runs by the word of an operator.
+    /// The resource runs because an operator forced it.
     pub is_forced: bool,
-    /// The voters that carry the lease, whatever the file says by now.
+    /// The voter set that supports the lease, whatever the configuration says by now.
     pub voters: Vec<String>,
-    /// Of two nodes the other one, where its vote need not be asked for.
+    /// With two nodes: the peer whose vote is assumed and need not be requested.
     pub unasked: Option<Unasked>,
 }
 
-/// A guardian that waits for a daemon, as the next one finds it. Its epoch was never given back: a release follows [`Deed::Closed`].
+/// A worker that is waiting for a daemon, as the next daemon finds it. Its epoch has not been released, because a
+/// release is sent only after [`Deed::Closed`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Waiting {
-    /// Its resource.
+    /// The name of the worker's resource.
     #[serde(default)]
     pub resource: String,
-    /// The last one that it has got.
+    /// The last permit that the worker received.
     pub permit: Permit,
-    /// What the daemon before has left with it.
+    /// The lease data that the previous daemon left with the worker.
     pub heritage: Heritage,
-    /// What runs the resource.
+    /// The script or parts that run the resource.
     pub runs: Started,
-    /// What the daemon before knew of the resource.
+    /// The state of the resource as the previous daemon knew it.
     #[serde(default)]
     pub state: State,
-    /// What it is doing.
+    /// What the worker is doing.
     pub is: Is,
 }
 
-/// A message of the guardian.
+/// A message from a worker to its daemon.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Account {
-    /// The last brief that it has acted on.
+    /// The number of the last request that the worker has handled.
     pub number: u64,
-    /// What it is doing now.
+    /// What the worker is doing now.
     pub is: Is,
-    /// What has happened since the last account.
+    /// The events since the last report.
     pub deeds: Vec<Deed>,
 }
 
-/// What a guardian is doing.
+/// What a worker is doing.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Is {
-    /// It starts nothing any more.
+    /// The worker will not start the resource any more.
     pub is_closed: bool,
-    /// It is ending the resource.
+    /// The worker is stopping the resource for good.
     pub is_ending: bool,
-    /// That, or a `stop` in haste: another guardian would have to begin anew, and may not come in time.
+    /// The worker is stopping the resource for good, or has an urgent `stop` pending. It must not be interrupted: a
+    /// replacement would have to start over, and might be too late.
     pub is_vital: bool,
-    /// The hook that runs, then those that wait.
+    /// The running hook, followed by the queued ones.
     pub calls: Vec<Hook>,
-    /// Calls that were killed have not ended yet.
+    /// Some killed hook processes have not exited yet.
     pub has_left_over: bool,
 }
 
-/// Something that has happened at a guardian.
+/// An event that a worker reports to its daemon.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Deed {
-    /// The guardian before it has not ended in order, and no daemon has seen that.
+    /// The previous worker did not exit in an orderly way, and no daemon observed that.
     FollowsKilled,
-    /// A hook is over, and has printed these lines last.
+    /// A hook has finished. Contains the last lines of its output.
     Finished(Finished, Vec<String>),
     /// The resource is being stopped.
     Stopping,
-    /// It has ended.
+    /// The resource has stopped.
     Closed,
-    /// It may still run when another node starts it.
+    /// Stopping has failed: the resource may still be running when another node starts it.
     Failed,
-    /// It is watched: for so long `status` need not be called. Zero: never; less than a heartbeat: not yet.
+    /// The resource is being monitored, so `status` need not run for this long. Zero means that it can never be
+    /// monitored; less than a heartbeat means not yet.
     Watched(Duration),
-    /// What is watched is not as it was.
+    /// The monitored resource has changed.
     Noticed,
 }

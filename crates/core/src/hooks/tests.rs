@@ -1,4 +1,4 @@
-//! The queue of hooks on a virtual clock.
+//! Tests of the hook queue on a virtual clock.
 
 use alloc::collections::BTreeSet;
 
@@ -6,7 +6,7 @@ use super::*;
 use crate::testing::{ms, resource, s};
 use proptest::prelude::*;
 
-/// start 60 s, stop 10 s, status 5 s, the others 20 s.
+/// Timeouts: 60 s for `start`, 10 s for `stop`, 5 s for `status` and 20 s for the other hooks.
 const SETTINGS: &str = "start_timeout 60 stop_timeout 10 status_timeout 5 hook_timeout 20";
 
 struct Bench {
@@ -50,7 +50,7 @@ impl Bench {
         core::mem::take(&mut self.out)
     }
 
-    /// Calls that were started, with their ids.
+    /// The hooks that were started, with their ids.
     fn runs(&mut self) -> Vec<(u64, Hook)> {
         let run = |action| match action {
             HookAction::Run(call) => Some((call.id, call.hook)),
@@ -67,7 +67,7 @@ impl Bench {
         self.take().into_iter().filter_map(outcome).collect()
     }
 
-    /// Has a call hang in the kernel until it is left behind; its id.
+    /// Lets a hook hang in the kernel until the queue abandons it, and returns its id.
     fn leave_one_over(&mut self, hook: Hook) -> u64 {
         self.push(hook);
         let id = self.runs()[0].0;
@@ -399,7 +399,7 @@ proptest! {
                         Outcome::Ended(Exit::NotStarted(_)) => {}
                         _ => prop_assert!(running.take().is_some()),
                     },
-                    // Nobody waits for a `status` any more when a `stop` is to run.
+                    // The queue abandons a running `status` when a `stop` must run.
                     HookAction::Kill(id) if running == Some(id) && bench.queue.running() != Some(id) => running = None,
                     HookAction::Kill(id) | HookAction::Terminate(id) => prop_assert!(ids.contains(&id)),
                     HookAction::Slow(_) | HookAction::Dropped(_) => {}

@@ -1,27 +1,30 @@
-//! A change of the nodes, and what speaks against it whatever the other nodes know: `hastmonctl check` says before what a reload would.
+//! Checks of a membership change that do not depend on the state of other nodes. `hastmonctl check` uses them to
+//! predict whether a reload would be refused.
 
 use alloc::format;
 use alloc::string::String;
 
 use super::Voters;
 
-/// From the nodes in force to those of a file.
+/// A change from the active voter set to a newly configured one.
 #[derive(Clone, Copy, Debug)]
 pub struct Change<'a> {
-    /// In force.
+    /// The active voter set.
     pub now: &'a Voters,
-    /// Of the file.
+    /// The newly configured voter set.
     pub new: &'a Voters,
 }
 
 impl<'a> Change<'a> {
-    /// The one of two nodes that goes. It has to have ended first: each of the two could go on alone.
+    /// The node that is removed, if the change is from two nodes to one. That node must be down first, because each of
+    /// the two could continue alone.
     pub fn left_out_of_two(self) -> Option<&'a str> {
         let is_halved = (self.now.len(), self.new.len()) == (2, 1) && self.now.difference(self.new).len() == 1;
         self.now.iter().find(|node| is_halved && !self.new.contains(node))
     }
 
-    /// Why not while a pause keeps so many votes for a node.
+    /// The reason to refuse the change if it removes the node to which a pause has pinned votes. `kept` is that node
+    /// and the number of its pinned votes.
     pub fn why_not_while_kept(self, kept: Option<(&str, u32)>) -> Option<String> {
         let (holder, _) = kept.filter(|(holder, votes)| *votes > 0 && !self.new.contains(holder))?;
         Some(format!(
@@ -30,7 +33,8 @@ impl<'a> Change<'a> {
         ))
     }
 
-    /// Why not in one step: majorities of sets that are two steps apart need have no node in common.
+    /// The reason to refuse the change if it adds or removes more than one node. Quorums of sets that are two steps
+    /// apart need not share a voter.
     pub fn why_not_at_once(self) -> Option<String> {
         let Self { now, new } = self;
         let difference = now.difference(new);
@@ -43,5 +47,5 @@ impl<'a> Change<'a> {
     }
 }
 
-/// What to do about [`Change::why_not_at_once`].
+/// The advice that accompanies [`Change::why_not_at_once`].
 pub const ONE_BY_ONE: &str = "a file with one of these changes alone, reloaded on all nodes; then the other";

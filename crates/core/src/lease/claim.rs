@@ -1,6 +1,7 @@
-//! The claim of one node on the lease: it counts the votes of a candidate, and those of a holder again at every heartbeat.
+//! One node's claim to the lease: counts the votes of a candidate, and those of a holder again at every heartbeat.
 //!
-//! Decides whether the lease is won, until when it runs, and what is asked next. Where the votes come from does not matter here.
+//! The claim decides whether the lease is won, when it ends, and what to request next. It does not know how requests
+//! and replies are transported.
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::string::String;
@@ -10,44 +11,45 @@ use super::{Ask, FOR_EVER, Grant, Kind, Refusal, Release, Terms, Verdict, Voters
 use crate::pair::is_pair;
 use crate::time::{Duration, Instant};
 
-/// Nobody is asked for the epoch of a lease that is forced. It is so far above all that are known that no other node wins it meanwhile: scripts that lock
-/// out lower ones must find the right one.
+/// How far the epoch of a forced lease jumps ahead. No voter has agreed to that epoch, so it must be too high for
+/// another node to win in the meantime: scripts that lock out lower epochs must keep the right node.
 const FORCED_EPOCHS: u64 = 1 << 20;
 
-/// Rounds whose answers still count. A lease is worth a few heartbeats, so an answer to an older round would not prolong it.
+/// The number of recent rounds whose replies still count. A lease lasts only a few heartbeats, so a reply to an older
+/// round would not extend it.
 const MAX_ROUNDS: usize = 32;
 
-/// The claim of this node.
+/// This node's claim to the lease, as a candidate or as the holder.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Claim {
     me: String,
     voters: Voters,
-    /// Those in force: of the last epoch that was won.
+    /// The terms in effect: those of the last epoch that was won.
     terms: Terms,
-    /// Those of the configuration. Longer ones need a new epoch, because what a voter has promised does not grow.
+    /// The configured terms. Longer terms need a new epoch, because a voter's promise never grows within an epoch.
     wanted: Terms,
     phase: Phase,
-    /// The highest epoch heard of.
+    /// The highest epoch that this node knows of.
     highest: u64,
-    /// The highest epoch that this claim has asked for: it gives back no other.
+    /// The highest epoch that this claim has requested. A release never names a higher one.
     asked: u64,
     last_round: u64,
     rounds: VecDeque<Round>,
-    /// Until when the vote of each node carries the lease.
+    /// For each voter, until when its vote supports the lease.
     votes: BTreeMap<String, Instant>,
     refusals: BTreeMap<String, (Refusal, Instant)>,
-    /// What is asked for shall be kept.
+    /// Whether requests ask the voters to pin their votes.
     keeps: bool,
-    /// For so long; `None`: without end.
+    /// How long the votes are to be pinned. `None` means without a time limit.
     keeps_for: Option<Duration>,
-    /// Until when that carries the lease, as asked last.
+    /// Until when a vote that is pinned by the latest request supports the lease.
     kept_until: Option<Instant>,
-    /// The first round of those that were asked for no less.
+    /// The first round whose replies count as pins. No request since then has shortened the pin.
     kept_from: u64,
-    /// Who keeps its vote for this node, whatever the epoch, and until when that carries the lease.
+    /// The voters that have pinned their votes to this node, in any epoch, and until when each pin supports the lease.
     kept: BTreeMap<String, Instant>,
-    /// Of two voters the other one, which is off for certain: it runs nothing and votes for nobody else, so this node has its vote until it
-    /// votes again.
+    /// With two voters: the peer, if it is certainly off. It runs nothing and votes for no other node, so this node
+    /// assumes its vote until it votes again.
     off: Option<String>,
 }
 
@@ -56,14 +58,14 @@ enum Phase {
     Idle,
     Standing {
         epoch: u64,
-        /// Those who were asked and have not answered.
+        /// The voters that were asked and have not replied yet.
         open: BTreeSet<String>,
     },
     Holding {
         epoch: u64,
         until: Instant,
-        /// A higher epoch that is being asked for. Its votes count for it alone until a majority has given them: they may be promised for
-        /// other terms than those in force.
+        /// A higher epoch that is being requested. Until a quorum has granted it, its votes do not extend the current
+        /// lease, because they may be promised on other terms than those in effect.
         raise: Option<u64>,
     },
 }
@@ -71,7 +73,7 @@ enum Phase {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Round {
     number: u64,
-    /// Before the first question left.
+    /// The time just before the first request of the round was sent.
     began: Instant,
     epoch: u64,
     terms: Terms,
@@ -79,21 +81,21 @@ struct Round {
     kept_until: Option<Instant>,
 }
 
-/// What a verdict comes to.
+/// The effect of a vote reply on a campaign.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// Nothing changes.
+    /// No campaign is decided by this reply.
     Open,
     /// The lease is won.
     Won,
-    /// Every voter has said in this round that it has never voted: the cluster is new, and is told so with the next question.
+    /// Every voter has replied in this round that it has never voted. The cluster is new, and the next request says so.
     New,
-    /// It cannot be won any more in this round; there may be hope after this time.
+    /// The lease can no longer be won in this round. Contains the time after which a retry may succeed, if known.
     Lost(Option<Duration>),
 }
 
 impl Claim {
-    /// The claim of a node that neither stands nor holds.
+    /// Creates the claim of a node that is neither a candidate nor a holder.
     pub fn new(me: &str, voters: Voters, terms: Terms) -> Self {
         Self {
             me: me.into(),
@@ -116,27 +118,27 @@ impl Claim {
         }
     }
 
-    /// This node.
+    /// The name of this node.
     pub fn me(&self) -> &str {
         &self.me
     }
 
-    /// Who votes.
+    /// The voter set.
     pub const fn voters(&self) -> &Voters {
         &self.voters
     }
 
-    /// The terms in force: how long the lease lasts, and how long `stop` may take after it.
+    /// The terms in effect: how long the lease lasts, and how long stopping may take after it.
     pub const fn terms(&self) -> Terms {
         self.terms
     }
 
-    /// The terms of the configuration.
+    /// The configured terms.
     pub const fn wanted(&self) -> Terms {
         self.wanted
     }
 
-    /// The epoch that is held.
+    /// The epoch of the lease, if this node is the holder.
     pub const fn epoch(&self) -> Option<u64> {
         match self.phase {
             Phase::Holding { epoch, .. } => Some(epoch),
@@ -144,7 +146,7 @@ impl Claim {
         }
     }
 
-    /// Until when the lease that was won runs, whether that has passed or not.
+    /// The end of the lease that was won, even if that time has passed.
     pub fn until(&self) -> Option<Instant> {
         match self.phase {
             Phase::Holding { until, .. } => Some(self.kept_by_majority().map_or(until, |kept| kept.max(until))),
@@ -152,79 +154,81 @@ impl Claim {
         }
     }
 
-    /// Whether an operator's word stands in for votes.
+    /// Whether an operator has forced the lease, without votes.
     pub fn is_forced(&self) -> bool {
         matches!(self.phase, Phase::Holding { until: FOR_EVER, .. })
     }
 
-    /// From now on votes are asked for that shall be kept, or no longer. `span`: for a pause that ends then by itself.
+    /// Sets whether future requests ask for pinned votes. `span` is the remaining time of a timed pause.
     pub const fn keep(&mut self, keeps: bool, span: Option<Duration>) {
         (self.keeps, self.keeps_for) = (keeps, span);
     }
 
-    /// How many keep their votes for this node.
+    /// The number of voters that have pinned their votes to this node.
     pub fn kept(&self) -> usize {
         self.kept.len()
     }
 
-    /// Whether a majority keeps its votes for this node without end: whatever runs here may go on.
+    /// Whether a quorum has pinned its votes to this node without a time limit, so that the resource may keep running
+    /// here.
     pub fn is_kept(&self) -> bool {
         self.kept_by_majority() == Some(FOR_EVER)
     }
 
-    /// Until when the votes carry the lease that a majority keeps.
+    /// Until when a quorum of pinned votes supports the lease.
     pub fn kept_by_majority(&self) -> Option<Instant> {
         nth_last(self.kept.values(), self.voters.majority())
     }
 
-    /// Whether the lease runs.
+    /// Whether this node holds a lease that has not expired.
     pub fn holds(&self, now: Instant) -> bool {
         self.until().is_some_and(|until| now < until)
     }
 
-    /// Whether the lease ends unless a higher epoch is won.
+    /// Whether the lease will expire unless a higher epoch is won.
     #[must_use]
     pub fn is_raising(&self) -> bool {
         matches!(self.phase, Phase::Holding { raise: Some(_), .. }) && !self.is_forced()
     }
 
-    /// Whether it waits for votes.
+    /// Whether this node is a candidate that is waiting for votes.
     pub const fn is_standing(&self) -> bool {
         matches!(self.phase, Phase::Standing { .. })
     }
 
-    /// How many votes it has.
+    /// The number of votes that still count at `now`.
     pub fn votes(&self, now: Instant) -> usize {
         self.votes.values().filter(|until| now < **until).count()
     }
 
-    /// The highest epoch heard of.
+    /// The highest epoch that this node knows of.
     pub const fn highest(&self) -> u64 {
         self.highest
     }
 
-    /// A node is off for certain. Of more than two it may come back, and vote for a third.
+    /// Assumes the vote of a node that is certainly off. This has effect only with two voters: with more, the node
+    /// could restart and vote for a third one.
     pub fn stand_in_for(&mut self, node: String) {
         self.off =
             Some(node).filter(|node| is_pair(self.voters.len()) && self.voters.contains(node) && *node != self.me);
     }
 
-    /// Every vote has to be asked for from now on.
+    /// Stops assuming the peer's vote: from now on, every vote must be requested.
     pub fn stand_in_for_nobody(&mut self) {
         self.off = None;
     }
 
-    /// The node for whose vote this one stands.
+    /// The peer whose vote is assumed.
     pub fn off(&self) -> Option<&str> {
         self.off.as_deref()
     }
 
-    /// An epoch that somebody has seen.
+    /// Records an epoch that some node has seen.
     pub fn note_epoch(&mut self, epoch: u64) {
         self.highest = self.highest.max(epoch);
     }
 
-    /// New settings. What was promised for the lease that is held stays as it is until a new epoch is won.
+    /// Applies a new configuration. The terms promised for the current lease stay in effect until a new epoch is won.
     pub fn reconfigure(&mut self, voters: Voters, terms: Terms) {
         self.voters = voters;
         self.wanted = terms;
@@ -237,11 +241,12 @@ impl Claim {
         self.kept.retain(|node, _| voters.contains(node));
         self.refusals.retain(|node, _| voters.contains(node));
         match &mut self.phase {
-            // One that is being asked for is won first: with a reload before each answer the lease would never be renewed.
+            // If a higher epoch is already being requested, win that one first. Otherwise a reload before each reply
+            // would keep the lease from ever being renewed.
             Phase::Holding { raise, .. } if terms != self.terms => {
                 raise.get_or_insert(self.highest.saturating_add(1));
             }
-            // A candidate has asked for as much as it knew of.
+            // A candidate has already sent its request, with the terms that it knew then.
             Phase::Holding { .. } | Phase::Standing { .. } => {}
             Phase::Idle => self.terms = terms,
         }
@@ -268,12 +273,12 @@ impl Claim {
         }
     }
 
-    /// Stands for the lease: these nodes will be asked.
+    /// Starts a campaign for the lease, and returns the request to send to the nodes in `asked`.
     pub fn stand(&mut self, now: Instant, asked: impl IntoIterator<Item = String>) -> Ask {
         self.stand_as(now, Kind::Vote, asked)
     }
 
-    /// The same, after [`Outcome::New`].
+    /// Starts a campaign in a new cluster, after [`Outcome::New`].
     pub fn stand_first(&mut self, now: Instant, asked: impl IntoIterator<Item = String>) -> Ask {
         self.stand_as(now, Kind::First, asked)
     }
@@ -287,7 +292,7 @@ impl Claim {
         self.ask(now, kind, epoch, self.wanted)
     }
 
-    /// Takes over a lease that was won for this node.
+    /// Continues a lease that was already won for this node.
     pub fn resume(&mut self, grant: Grant) {
         self.forget();
         self.note_epoch(grant.epoch);
@@ -296,14 +301,15 @@ impl Claim {
         self.phase = Phase::Holding { epoch: grant.epoch, until: grant.until, raise: self.raise_for_terms() };
     }
 
-    /// The lease as another process may take it over; `None` where there is more to know of it than a grant says.
+    /// The lease in a form that can be handed over. `None` if no lease is held, or if it has state that a grant cannot
+    /// express: a pending higher epoch, or pins.
     pub fn grant(&self) -> Option<Grant> {
         let Phase::Holding { epoch, until, raise: None } = self.phase else { return None };
         (!self.keeps && self.kept.is_empty()).then_some(Grant { epoch, until, terms: self.terms })
     }
 
-    /// Holds without votes, because an operator answers for it. Nobody has agreed to its epoch, so another one is asked for from here on;
-    /// the lease ends when that has been won and lost again.
+    /// Holds the lease without votes, on an operator's responsibility. No voter has agreed to its epoch, so a higher
+    /// one is requested from now on. The lease can expire only after that epoch has been won.
     pub fn force(&mut self) {
         self.forget();
         self.terms = self.wanted;
@@ -312,7 +318,7 @@ impl Claim {
         self.phase = Phase::Holding { epoch: self.highest, until: FOR_EVER, raise };
     }
 
-    /// Nothing was started by the word of the operator, and nothing shall be.
+    /// Cancels a forced lease under which nothing was started, so that nothing will be.
     pub fn unforce(&mut self) {
         if self.is_forced() {
             self.forget();
@@ -320,7 +326,7 @@ impl Claim {
         }
     }
 
-    /// What the holder asks at a heartbeat; nobody else asks for anything.
+    /// The holder's request for this heartbeat. `None` if this node is not the holder.
     pub fn renew(&mut self, now: Instant) -> Option<Ask> {
         let Phase::Holding { epoch, raise, .. } = self.phase else { return None };
         Some(match raise {
@@ -336,7 +342,8 @@ impl Claim {
         })
     }
 
-    /// What the holder would ask at a heartbeat as long as nothing changes, for who asks that in its place; `None`: something does.
+    /// The renewal that the steady path can repeat on the holder's behalf while nothing changes. `None` if the lease is
+    /// not in a steady state.
     pub fn again(&self, now: Instant) -> Option<Ask> {
         let Phase::Holding { epoch, until, raise: None } = self.phase else { return None };
         let is_steady = now < until && !self.keeps && self.kept.is_empty() && self.votes(now) >= self.voters.majority();
@@ -353,7 +360,8 @@ impl Claim {
         })
     }
 
-    /// Another node holds a later lease: this one is over, whatever the clock here says. The word of an operator stands.
+    /// Ends the lease at once, whatever the local clock says, because another node holds a later one. A forced lease is
+    /// not affected. Returns whether a lease was ended.
     pub fn lose(&mut self, now: Instant) -> bool {
         let runs = self.holds(now) && !self.is_forced();
         if let Phase::Holding { until, raise, .. } = &mut self.phase
@@ -365,13 +373,15 @@ impl Claim {
         runs
     }
 
-    /// Who asked in the place of this holder has got the votes of a majority: they carry the lease of that epoch until then. For another one they may
-    /// have promised other terms.
+    /// Extends the lease to `carried`, because the steady path has obtained the votes of a quorum on the holder's
+    /// behalf. This applies only if `of` is the current epoch: for another epoch, the voters may have promised other
+    /// terms.
     pub fn carried_on(&mut self, now: Instant, of: u64, carried: Instant) {
         if let Phase::Holding { epoch, until, raise: None } = &mut self.phase
             && *epoch == of
         {
-            // Which ones they were does not matter: what a majority carries, it carries. Those of the last time may have been known until then.
+            // It does not matter which voters formed the quorum, only that one did. Extend each vote that is still
+            // valid or that lasted until the previous end of the lease.
             let last = core::mem::replace(until, carried.max(*until));
             let counts = |known: &Instant| now < *known || last <= *known;
             self.votes.values_mut().filter(|known| counts(known)).for_each(|known| *known = carried.max(*known));
@@ -392,7 +402,7 @@ impl Claim {
             _ => FOR_EVER,
         });
         if kept_until < self.kept_until || self.kept_until.is_none() {
-            // An answer to an earlier question may be older than this one, which asks for less.
+            // This request may ask for a shorter pin, so late replies to earlier requests must no longer count as pins.
             self.kept_from = round;
         }
         self.kept_until = kept_until;
@@ -415,20 +425,21 @@ impl Claim {
         }
     }
 
-    /// Whether a majority of the present voters has voted for all that is left of the lease.
+    /// Whether a quorum of the current voter set supports the whole remaining lease, without an assumed vote.
     fn is_carried(&self) -> bool {
         let holds_all = matches!(self.phase, Phase::Holding { until, .. } if self.carried_until() >= Some(until));
         holds_all && self.off.is_none()
     }
 
-    /// How long votes carry the lease that are asked for on these terms: `stop` has the time of those in force, the voters bind for as long as is
-    /// asked now.
+    /// How long a vote requested on the terms `asked` supports the lease. The voter is bound for the requested hold,
+    /// but stopping takes the stop budget that is still in effect.
     fn carries(&self, asked: Terms) -> Duration {
         self.terms.lease.min(asked.hold().saturating_sub(self.terms.budget.span))
     }
 
-    /// The first question that is not to be kept is about to leave. Who hears it binds its vote for its whole hold from then on, and who does not
-    /// keeps it: either way it carries the lease from here on as if this round were answered.
+    /// Turns pins into ordinary votes, just before the first request without the pin is sent. A voter that receives the
+    /// request stays bound for a full hold from then on, and one that does not stays pinned. Either way, its vote
+    /// supports the lease as if it had granted this round.
     fn keep_no_longer(&mut self, now: Instant, asked: Terms) {
         let kept = core::mem::take(&mut self.kept);
         let Phase::Holding { epoch, until, raise } = self.phase else { return };
@@ -444,7 +455,7 @@ impl Claim {
         self.phase = Phase::Holding { epoch, until, raise };
     }
 
-    /// A voter has answered.
+    /// Handles a voter's reply.
     pub fn on_verdict(&mut self, now: Instant, from: &str, verdict: &Verdict) -> Outcome {
         if !self.voters.contains(from) {
             return Outcome::Open;
@@ -452,7 +463,8 @@ impl Claim {
         let Some(round) = self.rounds.iter_mut().find(|round| round.number == verdict.round) else {
             return Outcome::Open;
         };
-        // It is back, and votes. What it refuses with an older epoch in mind it had promised before.
+        // The peer is back and votes again. A refusal that names no higher epoch does not count: it comes from a
+        // promise that the peer made earlier.
         let votes_again = verdict.refused.is_none() || verdict.highest > round.epoch;
         self.off.take_if(|off| votes_again && off == from);
         match &verdict.refused {
@@ -476,7 +488,7 @@ impl Claim {
         }
         let round = round.clone();
         if self.off.is_none() && self.voters.iter().all(|node| round.granted.contains(node)) {
-            // Everybody has said more since than an answer to an earlier round could.
+            // Every voter has granted this round, so replies to earlier rounds can add nothing.
             self.rounds.retain(|earlier| earlier.number >= round.number);
         }
         self.note_epoch(verdict.highest);
@@ -502,17 +514,17 @@ impl Claim {
         }
     }
 
-    /// A voter that was asked is gone, and its answer with it, if there was one.
+    /// Handles the loss of a voter that was asked. Its reply, if it sent one, is lost too.
     pub fn on_gone(&mut self, now: Instant, node: &str) -> Outcome {
         let Phase::Standing { open, .. } = &mut self.phase else { return Outcome::Open };
         if open.remove(node) { self.lost(now) } else { Outcome::Open }
     }
 
-    /// Those who have given their votes in this round carry the lease until its end.
+    /// Counts the votes granted in `round`. Each supports the lease for one lease time from the start of the round.
     fn count(&mut self, round: &Round) {
         let until = round.began + round.terms.lease;
         for node in round.granted.iter().filter(|node| self.voters.contains(node)) {
-            // An answer that overtook a later one takes nothing away.
+            // A late reply to an earlier round must not shorten the vote.
             let known = self.votes.entry(node.clone()).or_insert(until);
             *known = until.max(*known);
         }
@@ -539,12 +551,13 @@ impl Claim {
         }
     }
 
-    /// A higher epoch is needed when the terms were changed while the one that is won was asked for.
+    /// The higher epoch to request if the configured terms changed while the epoch just won was being requested.
     fn raise_for_terms(&self) -> Option<u64> {
         (self.terms != self.wanted).then(|| self.highest.saturating_add(1))
     }
 
-    /// Whether every voter has said in this round that it has never voted. One that has no such answer votes for the first epoch.
+    /// Whether every voter has replied in this round that it has never voted. A voter that has granted its vote counts
+    /// too, but only for epoch 1.
     fn is_new(&self, epoch: u64) -> bool {
         self.voters.iter().all(|node| match self.refusals.get(node) {
             Some((why, _)) => matches!(why, Refusal::New { .. }),
@@ -552,7 +565,7 @@ impl Claim {
         })
     }
 
-    /// Nobody is left who could give the vote that is missing.
+    /// Checks whether the campaign is lost, because too few voters remain that could grant the missing votes.
     fn lost(&mut self, now: Instant) -> Outcome {
         let Phase::Standing { open, .. } = &self.phase else { return Outcome::Open };
         let may_be_new = || self.refusals.values().all(|(why, _)| matches!(why, Refusal::New { .. }));
@@ -564,14 +577,16 @@ impl Claim {
         Outcome::Lost(self.hope(now, open))
     }
 
-    /// When as many voters as are missing may be free. `open` of them have not answered and may be free now, for all that is known.
+    /// The time until enough voters may be free to supply the missing votes. `open` voters have not replied, and are
+    /// assumed to be free now.
     fn hope(&self, now: Instant, open: usize) -> Option<Duration> {
         let missing = self.voters.majority().saturating_sub(self.votes.len());
         let refused = self.refusals.values().filter_map(|(refusal, heard)| Some((*heard + refusal.left()?).since(now)));
         let mut waits: alloc::vec::Vec<Duration> = refused.chain(core::iter::repeat_n(Duration::ZERO, open)).collect();
         waits.sort_unstable();
         let hope = waits.get(missing.saturating_sub(1)).copied();
-        // A voter that still reads its record may be new as well, and then nobody has to wait.
+        // A voter that is still reading its record may turn out to be new as well. Then nobody has to wait, so retry
+        // when that voter is ready.
         let has_new = self.refusals.values().any(|(why, _)| matches!(why, Refusal::New { .. }));
         let undecided = self.refusals.values().filter_map(|(why, heard)| match why {
             Refusal::Waits { left } if has_new => Some((*heard + *left).since(now)),
@@ -580,14 +595,15 @@ impl Claim {
         hope.map(|hope| undecided.fold(hope, Duration::min))
     }
 
-    /// Until when a majority carries the lease.
+    /// Until when a quorum supports the lease.
     fn carried_until(&self) -> Option<Instant> {
         nth_last(self.votes.values(), self.voters.majority())
     }
 
-    /// Gives back what there is, at the end of a lease or of a candidacy. Only who has stopped the resource may call this.
+    /// Ends the lease or the campaign, and returns the release to send. Call this only after the resource has stopped.
     pub fn release(&mut self, successor: Option<String>, reserve: Duration) -> Option<Release> {
-        // Not the highest epoch heard of: this node may win that later, and a release that comes late would end it.
+        // Do not use the highest known epoch: this node might win that epoch later, and a delayed release would then
+        // end the new lease.
         let (epoch, was_held) = match &self.phase {
             Phase::Idle => return None,
             Phase::Standing { epoch, .. } => (*epoch, false),
@@ -606,7 +622,7 @@ impl Claim {
     }
 }
 
-/// Until when at least so many last.
+/// The latest time that at least `count` of `untils` reach.
 fn nth_last<'a>(untils: impl Iterator<Item = &'a Instant>, count: usize) -> Option<Instant> {
     let mut untils: alloc::vec::Vec<Instant> = untils.copied().collect();
     untils.sort_unstable_by(|a, b| b.cmp(a));

@@ -1,5 +1,6 @@
-//! Which voters the other nodes count, as far as can be relied on. Of two nodes one goes on without the other only if that one counts the same two, and is
-//! not about to count a third: with that one it could win when it is back.
+//! Tracks which voter set each peer has reliably confirmed. One of two nodes may continue without its peer only if the
+//! peer counts the same two voters and is not about to add a third. Otherwise the peer could return and win together
+//! with the third node.
 
 use alloc::collections::BTreeMap;
 use alloc::string::{String, ToString as _};
@@ -8,30 +9,34 @@ use serde::{Deserialize, Serialize};
 
 use crate::wire::peer::Heard;
 
-/// For each node that was heard, the digest of the voters on which both have agreed last; `None`: they have not, and only an answer can change that.
+/// For each peer that has been heard from, the digest of the voter set that both nodes last agreed on. `None` means
+/// that they do not agree, and only a heartbeat reply can change that.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Counts(BTreeMap<String, Option<u64>>);
 
 impl Counts {
-    /// A node has answered. `told`: the voters of this node, if it knew of them by then. One that has heard of a third node from here may take that step
-    /// at any time, though the file here has two again.
+    /// Handles a peer's heartbeat reply. `told` is the digest of this node's voter set, if the peer knew that set when
+    /// it replied. A peer that has learned of a third node from here may add it at any time, even if the local
+    /// configuration has two nodes again.
     pub(crate) fn on_answer(&mut self, node: &str, told: Option<u64>, heard: &Heard) {
         let is_accepted = told == Some(heard.voters);
-        // Voters are 0 while its record is being read; those in force also when a holder has renewed its vote there without a majority.
+        // The peer reports 0 as its voter set while it reads its record. It also reports 0 as its active set if a
+        // holder has renewed the vote there without a quorum.
         if heard.voters != 0 && (!is_accepted || heard.in_force != 0) {
             self.note(node, told.filter(|told| is_accepted && *told == heard.in_force));
         }
     }
 
-    /// A lease that both of two nodes carry tells what its holder has in force, some heartbeats before that one is asked, and where no tenure asks.
-    /// `told`: the voters of its file. It does not tell whether that node knows the file here.
+    /// Handles a renewal of a lease that both of two nodes support. The renewal shows the holder's active set some
+    /// heartbeats before a reply would, and also when no role machine sends heartbeats. `told` is the holder's
+    /// configured set. A renewal does not show whether the holder knows the local configuration.
     pub(crate) fn on_renewal(&mut self, node: &str, in_force: u64, told: u64) {
         if self.0.get(node) != Some(&None) {
             self.note(node, Some(if told == in_force { in_force } else { 0 }));
         }
     }
 
-    /// What both have agreed on.
+    /// Records the voter set that this node and `node` have agreed on.
     pub fn note(&mut self, node: &str, voters: Option<u64>) {
         match self.0.get_mut(node) {
             Some(known) => *known = voters,
@@ -39,18 +44,19 @@ impl Counts {
         }
     }
 
-    /// The others hear of these voters from now on. What was agreed on others is good no more, also when the file has those again.
+    /// Records that this node announces the voter set `told` from now on. Agreements on other sets become invalid, even
+    /// if the configuration later returns to them.
     pub(crate) fn tell(&mut self, told: u64) {
         self.0.values_mut().for_each(|voters| _ = voters.take_if(|voters| *voters != told));
     }
 
-    /// What a tenure has heard since, of these nodes.
+    /// Merges what a role machine has learned since, and keeps only the entries of `nodes`.
     pub(crate) fn update(&mut self, later: &Self, nodes: &[String]) {
         later.0.iter().for_each(|(node, voters)| self.note(node, *voters));
         self.0.retain(|node, _| nodes.contains(node));
     }
 
-    /// Whether a node counts these voters; `None`: it was never heard.
+    /// Whether `node` has agreed on this voter set. `None` if it has never been heard from.
     pub(crate) fn agrees(&self, node: &str, voters: u64) -> Option<bool> {
         self.0.get(node).map(|theirs| *theirs == Some(voters))
     }

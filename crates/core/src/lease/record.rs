@@ -1,4 +1,5 @@
-//! A vote as it is kept on disk: a text that an administrator can read, with a checksum. Decides what is a whole record; never where it is.
+//! The format of the vote record on disk: a human-readable text with a checksum. This module decides whether a record
+//! is intact, but not where it is stored.
 
 use alloc::format;
 use alloc::string::{String, ToString};
@@ -11,45 +12,48 @@ use super::Voters;
 use crate::config::{MAX_NAME_LEN, MAX_NODES};
 use crate::time::Duration;
 
-/// Bytes in the text of a record, at most: the names of the voters and of the holder, each with a word; what does not change takes about 150.
+/// The maximum size of a record in bytes: the names of the voters and of the holder, each with a keyword, plus about
+/// 150 bytes for the fixed part.
 pub const MAX_TEXT_LEN: usize = (MAX_NODES + 1) * (MAX_NAME_LEN + 8) + 256;
 
-/// The first line, up to the number of the version.
+/// The first line, up to the version number.
 const TITLE: &str = "hastmon vote ";
 const VERSION: &str = "1";
-/// The line that only a vote without end has.
+/// The line that marks a vote as pinned without a time limit.
 const KEPT: &str = "kept yes\n";
-/// In its place, before a number, where the pause ends by itself.
+/// The prefix of the line that marks a vote as pinned for a timed pause. A number of milliseconds follows.
 const KEPT_FOR: &str = "kept_ms ";
-/// Bytes of the SHA256 that are kept: it is there against accidents.
+/// How many bytes of the SHA256 are stored. The checksum protects only against accidental damage.
 const CHECKSUM_SIZE: usize = 16;
 const CHECKSUM_NAME: &str = "sha256 ";
 const CHECKSUM_LINE_LEN: usize = CHECKSUM_NAME.len() + 2 * CHECKSUM_SIZE + 1;
 
-/// For whom this node has voted, and who counts.
+/// The persistent state of a voter: the node that it voted for, and the active voter set.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Record {
-    /// The node that has the vote; empty when nobody ever had it.
+    /// The node that has the vote. Empty if the vote was never granted.
     pub holder: String,
-    /// The epoch for which it has it.
+    /// The epoch of the vote.
     pub epoch: u64,
-    /// How long it binds, from the start of the daemon that finds it; zero when it was released.
+    /// How long the vote stays bound, counted from the start of the daemon that reads the record. Zero if the vote was
+    /// released.
     pub hold: Duration,
-    /// The voters in force. A configuration that was changed while the node was down must not jump over steps that it would not be let jump over.
+    /// The active voter set. It is stored so that a configuration changed while the node was down cannot skip steps
+    /// that a reload would have to take.
     pub voters: Voters,
-    /// It binds without end.
+    /// The vote is pinned.
     pub kept: bool,
-    /// It binds for so long before its hold begins, and not without end.
+    /// Timed pause only: the vote stays pinned for this long, then bound for `hold`.
     pub kept_for: Option<Duration>,
 }
 
-/// A text that is no record. A vote may have been lost with it.
+/// Why a text is not a valid record. A vote may have been lost with it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RecordError {
-    /// It does not begin like one.
+    /// The text does not begin like a record.
     #[error("it is not the record of a vote")]
     NotARecord,
-    /// Of another version.
+    /// The record has an unknown version.
     #[error("it is a record of version {0}, and only {VERSION} is known here: was it written by a newer hastmon?")]
     Version(String),
     /// The checksum does not match, or something is missing.
@@ -57,17 +61,18 @@ pub enum RecordError {
     Damaged,
 }
 
-/// Why it is not known what a node has promised.
+/// Why a vote record could not be loaded, so that the node's promises are unknown.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum NotFound {
-    /// The system refuses to read it: what it says may be known later.
+    /// The system refuses to read the record. A later attempt may succeed.
     Unreadable(String),
-    /// It says nothing that makes sense, and never will.
+    /// The content is invalid, so retrying will not help.
     Damaged(String),
 }
 
 impl Record {
-    /// The record as a text. A part of a millisecond counts as a whole one: a vote may bind longer, never shorter.
+    /// Formats the record as text. Times are rounded up to whole milliseconds: a vote may stay bound longer, but never
+    /// shorter.
     pub fn to_text(&self) -> String {
         let ms = |span: Duration| span.as_nanos().div_ceil(1_000_000).min(u64::MAX.into());
         let kept = match (self.kept, self.kept_for) {
@@ -75,11 +80,11 @@ impl Record {
             (true, None) => KEPT.to_string(),
             (true, Some(span)) => format!("{KEPT_FOR}{}\n", ms(span)),
         };
-        // The names come last, so that they need no quoting whatever is in them.
+        // The names come last, so that they need no quoting, whatever they contain.
         let (epoch, hold_ms) = (self.epoch, ms(self.hold));
         let mut text = format!("{TITLE}{VERSION}\nepoch {epoch}\nhold_ms {hold_ms}\n{kept}holder {}\n", self.holder);
         for voter in self.voters.iter() {
-            // Writing to a String cannot fail. No name has the end of a line in it.
+            // Writing to a String cannot fail. No name contains a line break.
             let _ = writeln!(text, "voter {voter}");
         }
         let checksum = checksum(&text);
@@ -87,15 +92,15 @@ impl Record {
         text
     }
 
-    /// Reads what [`to_text`](Self::to_text) has written, to the last byte.
+    /// Parses exactly the text that [`to_text`](Self::to_text) writes.
     ///
     /// # Errors
-    /// See [`RecordError`].
+    /// Returns a [`RecordError`] if the text is not a record, has an unknown version, or is damaged.
     pub fn from_text(text: &str) -> Result<Self, RecordError> {
         let (version, _) =
             text.strip_prefix(TITLE).and_then(|text| text.split_once('\n')).ok_or(RecordError::NotARecord)?;
         if version != VERSION {
-            // Whatever it says about its version, it gets into one line of the log.
+            // Truncate and escape the version, so that it fits in one log line whatever it contains.
             return Err(RecordError::Version(version.chars().take(20).flat_map(char::escape_default).collect()));
         }
         content(text).and_then(Self::from_content).ok_or(RecordError::Damaged)
@@ -105,7 +110,7 @@ impl Record {
         let (_, fields) = content.split_once('\n')?;
         let (epoch, fields) = fields.strip_prefix("epoch ")?.split_once('\n')?;
         let (hold_ms, fields) = fields.strip_prefix("hold_ms ")?.split_once('\n')?;
-        // Records of before there were pauses have no such line.
+        // This line is optional: an unpinned or older record does not have it.
         let (kept, fields) = fields.strip_prefix(KEPT).map_or((false, fields), |fields| (true, fields));
         let (kept_for, fields) = match fields.strip_prefix(KEPT_FOR).filter(|_| !kept) {
             None => (None, fields),
@@ -129,13 +134,13 @@ impl Record {
     }
 }
 
-/// All lines before the last one, when that is their checksum.
+/// The text without its last line, if that line is the correct checksum of the rest.
 pub(crate) fn content(text: &str) -> Option<&str> {
     let (content, checksum_line) = text.split_at_checked(text.len().checked_sub(CHECKSUM_LINE_LEN)?)?;
     (checksum_line == checksum(content)).then_some(content)
 }
 
-/// The last line, for all lines before it.
+/// The checksum line for `content`.
 pub(crate) fn checksum(content: &str) -> String {
     let mut line = String::from(CHECKSUM_NAME);
     for byte in Sha256::digest(content).iter().take(CHECKSUM_SIZE) {
@@ -163,7 +168,7 @@ mod tests {
         }
     }
 
-    /// With a checksum as a newer or a careless writer would have made it.
+    /// Appends a valid checksum, as a newer or a careless writer would.
     fn with_checksum(content: &str) -> String {
         content.to_string() + &checksum(content)
     }

@@ -1,7 +1,8 @@
-//! The rules that forbid two primaries, by name. A build with the feature `mutations` can switch one off, so that the simulator shows that it
-//! finds out; in any other build each is in force, and this page is nothing to the compiler.
+//! Names for the safety rules that prevent two primaries (see `docs/lease.md`). A build with the feature `mutations`
+//! can disable a rule, to show that the simulator detects the resulting failure. In any other build all rules are
+//! enabled, and the checks compile to nothing.
 
-/// A rule of `voter.rs`, `claim.rs`, or of those who act for them.
+/// A safety rule of `voter.rs`, `claim.rs`, or the code that drives them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, strum::VariantArray)]
 #[repr(u8)]
 pub enum Rule {
@@ -9,66 +10,67 @@ pub enum Rule {
     Bound = 1,
     /// An epoch that is not above the highest seen is refused.
     Epochs,
-    /// A voter adds the drift of clocks to what it promises.
+    /// A voter extends its promise by the allowed clock drift.
     Drift,
     /// A renewal binds the vote again.
     Renewal,
     /// A release of an older epoch does not free the vote for a newer one.
     OldRelease,
-    /// A vote is on disk before it is given.
+    /// A vote is on disk before it is granted.
     RecordFirst,
-    /// A vote that cannot be written is not given.
+    /// A vote that cannot be written to disk is not granted.
     NotRecorded,
-    /// A recorded vote binds after a restart.
+    /// A recorded vote stays bound after a restart.
     RecordBinds,
-    /// Without its record a voter waits.
+    /// A voter that has lost its record waits before it grants a new lease.
     LostRecord,
-    /// Only a candidate that counts the same voters gets a vote.
+    /// A vote is granted only to a candidate with the same voter set.
     SameVoters,
-    /// A reload does not change the voters while the vote is bound.
+    /// A reload does not change the active voter set while the vote is bound.
     PendingVoters,
-    /// The voters in force outlive a restart, and nobody is told of those that would not.
+    /// The active voter set survives a restart, and a set is reported as active only when it is on disk.
     VotersRecorded,
-    /// Who takes a step to other voters knows the epochs of those before.
+    /// A node that takes a step to another voter set first adopts the highest epoch of the previous set.
     EpochsOfSteps,
-    /// More than half of all voters are needed.
+    /// A lease needs the votes of more than half of all voters.
     Majority,
-    /// The lease counts from before the first question.
+    /// The lease time counts from before the request was sent.
     CountFromAsking,
     /// Longer terms need a new epoch.
     NewTerms,
-    /// `start` begins inside of the lease alone.
+    /// `start` begins only within the lease.
     StartInside,
-    /// What runs is stopped at the end of the lease.
+    /// The resource is stopped when the lease expires.
     StopAtEnd,
-    /// At the end of the lease `stop` waits for no other hook.
+    /// When the lease expires, `stop` does not wait for another hook.
     MakeWay,
-    /// At the end of the lease a `stop` that takes its time makes way for a `kill`.
+    /// When the lease expires, a slow `stop` is interrupted by a `kill`.
     KillAtEnd,
-    /// The lease is given back after `stop`, not before.
+    /// The lease is released after `stop`, not before.
     StopThenRelease,
-    /// What a tenure that died has left running goes on no longer than its lease.
+    /// A resource left running by a role machine that died continues no longer than that lease.
     KeepUntil,
-    /// While that runs, a candidate on the same node does not give back the votes that it got: they are those of that lease, too.
+    /// While a resource from an earlier lease may still run, a candidate on the same node does not release its votes,
+    /// because they also support that lease.
     KeepVotes,
-    /// A primary's tenure that stands still is replaced in time.
+    /// A primary's hung worker is replaced in time to stop the resource.
     ReplaceFrozen,
-    /// What an earlier tenure of a node has said does not count for its later one.
+    /// Delayed messages from an earlier role machine of a node do not affect its later one.
     CloseOlder,
-    /// A vote that is kept binds until its holder asks again, whatever the time.
+    /// A pinned vote stays bound until its holder sends a request without the pin, however much time passes.
     KeptBinds,
-    /// Only what a majority keeps its votes for is left running by a tenure that ends.
+    /// A role machine that ends leaves the resource running only if a quorum has pinned its votes.
     KeptMajority,
-    /// Votes that are kept for a pause that ends by itself do not carry the lease for longer.
+    /// Votes pinned for a timed pause support the lease only for a limited time.
     PauseEnds,
 }
 
 impl Rule {
-    /// All of them.
+    /// All rules.
     pub const ALL: &[Self] = <Self as strum::VariantArray>::VARIANTS;
 }
 
-/// Whether a rule is switched off.
+/// Whether a rule is disabled. Always false in this build.
 #[cfg(not(feature = "mutations"))]
 #[inline]
 pub(crate) const fn is_off(_: Rule) -> bool {
@@ -78,13 +80,13 @@ pub(crate) const fn is_off(_: Rule) -> bool {
 #[cfg(feature = "mutations")]
 static OFF: core::sync::atomic::AtomicU64 = core::sync::atomic::AtomicU64::new(0);
 
-/// Whether a rule is switched off.
+/// Whether a rule is disabled.
 #[cfg(feature = "mutations")]
 pub(crate) fn is_off(rule: Rule) -> bool {
     OFF.load(core::sync::atomic::Ordering::Relaxed) & (1 << rule as u64) != 0
 }
 
-/// Switches these rules off, for all of this process, and all others on.
+/// Disables these rules and enables all others, for the whole process.
 #[cfg(feature = "mutations")]
 pub fn switch_off(rules: &[Rule]) {
     let off = rules.iter().fold(0, |off, rule| off | 1 << *rule as u64);

@@ -1,6 +1,8 @@
-//! The voter: to whom the vote of this node is bound, and until when. One for each resource, whatever the role of this node.
+//! The voter: tracks to which node this node's vote is bound, and until when. There is one voter per resource, whatever
+//! the role of this node.
 //!
-//! Decides each question at once. What must be on disk before the answer leaves comes back with the answer; nothing is written here.
+//! The voter decides each request at once and writes nothing itself. It returns the record that must be on disk before
+//! the reply is sent.
 
 use alloc::string::String;
 
@@ -10,33 +12,37 @@ use super::{Ask, FOR_EVER, Kind, Refusal, Release, Verdict, Voters, with_drift};
 use crate::pair::is_pair;
 use crate::time::{Duration, Instant};
 
-/// The vote of this node.
+/// This node's voter for one resource.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Voter {
-    /// Those in force; none while a voter that has lost its record waits.
+    /// The active voter set. Empty while a voter that has lost its record waits.
     voters: Voters,
-    /// New voters that come into force when the holder renews with them or the vote is free.
+    /// A new voter set, which becomes active when the holder renews with it or the vote is free.
     pending: Option<Voters>,
-    /// They were found at the start: it is not known yet whether the step to them may be taken, and until then it is not.
+    /// The pending set may not be activated yet, because the step to it is not known to be safe. This is the case for a
+    /// changed set found at startup.
     is_unproven: bool,
-    /// Until then the holder's lease may be carried by others than a majority of those in force.
+    /// Until this time, the holder's lease may rest on something other than a quorum of the active set.
     unsettled: Option<Instant>,
-    /// The digest of the voters that are on disk. Until that are those in force, nobody is told that they are: after a crash they would not be.
+    /// The digest of the voter set on disk. A set is not reported as active until it is on disk, because it would not
+    /// survive a crash.
     recorded: u64,
     highest: u64,
     vote: Option<Vote>,
     reserved: Option<Reserved>,
-    /// The last lease that was given back: a renewal of it comes late.
+    /// The node and epoch of the last released lease, to recognize a late renewal of it.
     released: Option<(String, u64)>,
-    /// Nothing is known of what was promised before.
+    /// The voter grants no new lease until this time, because its earlier promises are unknown.
     waits_until: Option<Instant>,
-    /// Since when, until a holder is known: its hold may be longer than that of the file here.
+    /// When the record was found to be lost; cleared once a holder is known. The wait counts from this time, because
+    /// the promised hold may be longer than the locally configured one.
     lost_at: Option<Instant>,
-    /// There is no record at all: this may be a new cluster.
+    /// No record was found at all, so this may be a new cluster.
     is_new: bool,
-    /// The record may be older than the last promise.
+    /// Set while the record may be older than the last promise.
     doubts: Option<Doubts>,
-    /// The resource is paused: what is not known may be a vote that is kept. For how long it waits from the end of that on.
+    /// Set while the resource is paused, because an unknown earlier promise may then be a pinned vote. The value is how
+    /// long to wait after the pause ends.
     paused: Option<Duration>,
 }
 
@@ -45,45 +51,47 @@ struct Vote {
     holder: String,
     epoch: u64,
     hold: Duration,
-    /// Unless it is kept.
+    /// When the vote expires, unless it is pinned.
     until: Instant,
-    /// It binds until the holder asks again for one that is not kept.
+    /// The pin, which keeps the vote bound until the holder sends a request without the pin.
     kept: Option<Kept>,
-    /// Its holder has renewed it: it has won the lease.
+    /// The holder has renewed the vote, which shows that it has won the lease.
     is_renewed: bool,
-    /// It is on disk. A renewal of one that is not would leave the node without a trace.
+    /// The vote is on disk. Otherwise a renewal must write it first, or the promise would be lost in a crash.
     is_recorded: bool,
 }
 
-/// Until then a candidate that knows of a later epoch makes the voter wait.
+/// The period after startup in which the record may be outdated. Before `until`, a candidate that knows of a later
+/// epoch makes the voter wait.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 struct Doubts {
     until: Instant,
-    /// The last epoch that the voter itself has voted for, as far as it knows, or that is over.
+    /// The last epoch that the voter knows it has voted for, or knows to be over.
     epoch: u64,
 }
 
 impl Doubts {
-    /// Whether a candidate knows of a later epoch: it asks for the one after the last of which it knows.
+    /// Whether the candidate knows of a later epoch than the record. A candidate requests the highest epoch it knows
+    /// plus one.
     const fn are_raised_by(&self, ask: &Ask) -> bool {
         ask.epoch.saturating_sub(1) > self.epoch
     }
 }
 
-/// Until when a vote is kept, if nothing is heard of its holder.
+/// The pin of a vote: until when it lasts if nothing more is received from the holder.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Kept {
     until: Instant,
-    /// What its record says: after a restart it is kept for so long; `None`: without end.
+    /// The pin duration in the record, which applies after a restart. `None` means without a time limit.
     recorded: Option<Duration>,
-    /// That is enough for a vote that is kept until then.
+    /// The recorded duration covers any pin that ends by this time.
     enough_until: Instant,
 }
 
 impl Kept {
     fn new(now: Instant, ask: &Ask) -> Option<Self> {
         let until = |span: Option<Duration>| span.map_or(FOR_EVER, |span| now + with_drift(span + ask.hold));
-        // A hold more than needed: the answers of a few milliseconds later need no record of their own.
+        // Record one hold more than needed, so that renewals a few milliseconds later need no record of their own.
         let recorded = ask.kept_for.map(|span| span + ask.hold);
         ask.kept.then(|| Self { until: until(ask.kept_for), recorded, enough_until: until(recorded) })
     }
@@ -96,8 +104,9 @@ struct Reserved {
 }
 
 impl Vote {
-    /// After a restart it must bind at least as long as it does now: for longer than its hold, when an earlier promise to the same node was
-    /// a longer one. The `highest` epoch must be known again: where others have voted for a later one, what is left of this vote is its hold.
+    /// The record of this vote. After a restart the vote must stay bound at least as long as it would now, which is
+    /// longer than its hold if an earlier promise to the same node was longer. The record stores the `highest` epoch,
+    /// which must survive a restart even if others have voted for a later epoch than this vote's.
     fn record(&self, now: Instant, highest: u64, voters: &Voters) -> Record {
         let left = self.until.since(now);
         let hold = if left > with_drift(self.hold) { left } else { self.hold };
@@ -105,7 +114,7 @@ impl Vote {
         Record { holder: self.holder.clone(), epoch: highest, hold, voters: voters.clone(), kept, kept_for }
     }
 
-    /// Until when it binds, unless it is renewed.
+    /// When the vote expires, including its pin, unless it is renewed.
     fn ends(&self) -> Instant {
         let kept = self.kept.as_ref().filter(|_| !is_off(Rule::KeptBinds));
         kept.map_or(self.until, |kept| kept.until.max(self.until))
@@ -115,7 +124,8 @@ impl Vote {
         now < self.ends()
     }
 
-    /// A renewal is kept, or no longer. Says whether what is on disk binds for longer than it must from now on.
+    /// Sets or clears the pin on a renewal, and marks the vote as unrecorded if the record does not cover a longer pin.
+    /// Returns whether a recorded pin was replaced, so that the record may bind for longer than necessary.
     fn keep(&mut self, next: Option<Kept>) -> bool {
         let before = self.kept.take();
         let has_end = |kept: &Kept| kept.recorded.is_some();
@@ -135,37 +145,37 @@ impl Vote {
     }
 }
 
-/// Who has the vote now.
+/// The current state of a bound vote.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Bound<'a> {
-    /// The node.
+    /// The node to which the vote is bound.
     pub holder: &'a str,
-    /// Its epoch.
+    /// The epoch of the vote.
     pub epoch: u64,
-    /// For how long, unless it renews.
+    /// The remaining time, unless the holder renews.
     pub left: Duration,
-    /// The vote is kept without end: it binds longer than that.
+    /// The vote is pinned without a time limit, so it stays bound beyond `left`.
     pub kept: bool,
-    /// It is kept for a pause that was to end by itself, and binds for longer than its hold by that.
+    /// The vote is pinned for a timed pause, and therefore stays bound for longer than its hold.
     pub is_timed: bool,
-    /// That node has renewed it: it holds the lease, and is no candidate.
+    /// The node has renewed the vote, so it is the holder and not just a candidate.
     pub holds: bool,
 }
 
-/// An answer, and what must be on disk before it leaves.
+/// A voter's reply, with the record that must be on disk before the reply is sent.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Step {
-    /// The answer.
+    /// The reply to send.
     pub verdict: Verdict,
-    /// To be written first. When that is done, [`Voter::recorded`] must know: until then each renewal asks for it again. When it fails, the
-    /// answer is [`Refusal::NotRecorded`].
+    /// The record to write before replying. After a successful write, call [`Voter::recorded`]; until then, each
+    /// renewal returns the record again. If the write fails, reply with [`Refusal::NotRecorded`].
     pub record: Option<Record>,
-    /// To be written as well; nobody waits for that.
+    /// A record to write as well, without delaying the reply.
     pub afterwards: Option<Record>,
 }
 
 impl Voter {
-    /// A voter that has just started, with what it finds on disk. `voters`: those of the configuration.
+    /// Creates a voter at startup from the record found on disk. `voters` is the configured voter set.
     pub fn new(now: Instant, voters: Voters, found: Option<Record>) -> Self {
         let mut voter = Self {
             voters,
@@ -192,7 +202,7 @@ impl Voter {
             let kept = kept.then_some(Kept { until: kept_until, recorded: kept_for, enough_until: kept_until });
             let vote = Vote { holder, epoch, hold, until, kept, is_renewed: false, is_recorded: true };
             voter.vote = (!hold.is_zero()).then_some(vote);
-            // Nobody knows any more with whom they came.
+            // After a restart it is unknown which voter set the lease rests on.
             voter.unsettled = voter.vote.as_ref().map(|vote| vote.until);
             if voters != voter.voters && !voters.is_empty() && !is_off(Rule::VotersRecorded) {
                 voter.pending = Some(core::mem::replace(&mut voter.voters, voters));
@@ -202,7 +212,7 @@ impl Voter {
         voter
     }
 
-    /// What is to be written because the voters in force are not on disk.
+    /// The record to write if the active voter set is not on disk yet.
     pub fn unrecorded(&self, now: Instant) -> Option<Record> {
         (self.recorded != self.voters.digest() && !self.voters.is_empty()).then(|| match &self.vote {
             Some(vote) => vote.record(now, self.highest, &self.voters),
@@ -213,19 +223,20 @@ impl Voter {
         })
     }
 
-    /// The record was found, and may be older than what was promised last: a snapshot put back.
+    /// Marks the record as possibly older than the last promise, for example because a snapshot was restored.
     #[must_use]
     pub fn in_doubt(self, now: Instant, hold: Duration) -> Self {
         let doubts = Doubts { until: now + with_drift(hold), epoch: self.highest };
         Self { doubts: Some(doubts).filter(|doubts| doubts.epoch > 0), ..self }
     }
 
-    /// It has promised something until then under another name of the resource, of which its record says nothing.
+    /// Grants no new lease before `until`, because of a promise made under another name of the resource, which this
+    /// record does not contain.
     pub fn wait_until(&mut self, until: Instant) {
         self.waits_until = self.waits_until.max(Some(until));
     }
 
-    /// When the wait is over for what may have been promised before.
+    /// When the voter's wait for unknown earlier promises, or for the voter set to settle, ends.
     pub fn next_deadline(&self) -> Option<Instant> {
         self.waits_until
             .filter(|_| self.paused.is_none())
@@ -235,29 +246,32 @@ impl Voter {
             .filter(|until| *until < FOR_EVER)
     }
 
-    /// Notes what time has ended.
+    /// Clears the state that has expired.
     pub fn on_timer(&mut self, now: Instant) {
         self.forget(now);
     }
 
-    /// The digest of the voters in force; zero while they are not on disk, or a lease may be carried by others.
+    /// The digest of the active voter set. Zero while that set is not on disk, or while a lease may rest on something
+    /// other than a quorum of it.
     pub fn in_force(&self) -> u64 {
         let is_recorded = self.recorded == self.voters.digest() || is_off(Rule::VotersRecorded);
         if is_recorded && self.unsettled.is_none() { self.voters.digest() } else { 0 }
     }
 
-    /// Voters of the configuration that may not be the next ones, for all that is known.
+    /// The configured voter set, if the step to it is not yet known to be safe.
     pub fn unproven(&self) -> Option<&Voters> {
         self.pending.as_ref().filter(|_| self.is_unproven)
     }
 
-    /// The voters of the configuration are the next ones, as after a reload: they come into force when the vote is free, or with the holder.
+    /// Accepts the configured voter set as the next one, as after a reload. It becomes active when the vote is free, or
+    /// when the holder uses it.
     pub fn prove(&mut self, now: Instant) {
         self.is_unproven = false;
         self.forget(now);
     }
 
-    /// One of the steps to the voters of the configuration may be taken. It is, unless the vote is bound.
+    /// Activates `next`, a permitted step towards the configured voter set, unless the vote is bound or the voter is
+    /// waiting.
     pub fn step(&mut self, now: Instant, next: Voters) {
         self.forget(now);
         if self.vote.is_none() && self.waits_until.is_none() {
@@ -269,25 +283,27 @@ impl Voter {
         }
     }
 
-    /// A voter whose record cannot be read: it may have promised as much as its configuration allows.
+    /// Creates a voter whose record cannot be read. It may have promised as much as its configuration allows, so it
+    /// waits for `hold`.
     pub fn without_record(now: Instant, voters: Voters, hold: Duration) -> Self {
         let hold = if is_off(Rule::LostRecord) { Duration::ZERO } else { hold };
         let mut voter = Self { waits_until: Some(now + with_drift(hold)), ..Self::new(now, voters, None) };
         voter.lost_at = (!hold.is_zero()).then_some(now);
-        // Those in force are lost as well. Until the wait is over nobody may count on any: a change of voters takes its next step when they are.
+        // The active voter set is lost too. Report none until the wait is over, because other nodes take the next step
+        // of a membership change when a set is reported as active.
         if !is_off(Rule::PendingVoters) {
             voter.pending = Some(core::mem::take(&mut voter.voters));
         }
         voter
     }
 
-    /// A voter that finds no record: it has never voted, or that is lost.
+    /// Creates a voter that finds no record: either it has never voted, or the record is lost.
     pub fn new_or_lost(now: Instant, voters: Voters, hold: Duration) -> Self {
         Self { is_new: true, ..Self::without_record(now, voters, hold) }
     }
 
-    /// The resource is paused, or no longer. A voter that has lost its record may have lost a vote that was to be kept: it gives none while the
-    /// pause lasts, and then waits for `hold`.
+    /// Sets whether the resource is paused. A lost record may have contained a pinned vote, so a voter without its
+    /// record grants no new lease during the pause, and then waits for `hold`.
     pub fn pause(&mut self, now: Instant, is_paused: bool, hold: Duration) {
         if let (Some(_), Some(until), false) = (self.paused, &mut self.waits_until, is_paused) {
             *until = (*until).max(now + with_drift(hold));
@@ -295,12 +311,12 @@ impl Voter {
         self.paused = is_paused.then_some(hold);
     }
 
-    /// Whether it has no record, and waits for the end of a pause.
+    /// Whether the voter is unsure of its earlier promises and waits for the end of a pause.
     pub const fn waits_for_a_pause(&self) -> bool {
         self.waits_until.is_some() && self.paused.is_some()
     }
 
-    /// Who has the vote.
+    /// The current vote, if it is bound.
     pub fn bound(&self, now: Instant) -> Option<Bound<'_>> {
         let vote = self.vote.as_ref().filter(|vote| vote.binds(now))?;
         let kept = vote.kept.as_ref().is_some_and(|kept| kept.until == FOR_EVER);
@@ -309,12 +325,12 @@ impl Voter {
         Some(Bound { holder: &vote.holder, epoch: vote.epoch, left: ends.since(now), kept, is_timed, holds })
     }
 
-    /// The node that alone may have the vote for a moment more.
+    /// The successor for which the vote is currently reserved.
     pub fn reserved_for(&self, now: Instant) -> Option<&str> {
         self.reserved.as_ref().filter(|reserved| now < reserved.until).map(|reserved| reserved.successor.as_str())
     }
 
-    /// That it gives no vote, because it does not know what it has promised.
+    /// The refusal that applies while the voter waits because its earlier promises are unknown.
     pub fn why_waits(&self, now: Instant) -> Option<Refusal> {
         self.waits_until?;
         Some(self.waits_for(now)).filter(|why| why.left().is_some_and(|left| !left.is_zero()))
@@ -326,43 +342,43 @@ impl Voter {
         if self.is_new { Refusal::New { left } } else { Refusal::Waits { left } }
     }
 
-    /// The highest epoch that was voted for.
+    /// The highest epoch that the voter has seen.
     pub const fn highest(&self) -> u64 {
         self.highest
     }
 
-    /// The voters in force; none while they are not known.
+    /// The active voter set. Empty while it is unknown.
     pub const fn voters(&self) -> &Voters {
         &self.voters
     }
 
-    /// Voters of a new configuration that are not in force yet.
+    /// A newly configured voter set that is not active yet.
     pub const fn pending(&self) -> Option<&Voters> {
         self.pending.as_ref()
     }
 
-    /// Others have voted for this epoch. Majorities of the voters of before and of those after next need not have a node in common: the epoch of
-    /// the first is known to the second by those who have seen a majority of the voters between.
+    /// Adopts an epoch that other nodes have voted for. Quorums of voter sets that are two steps apart need not share a
+    /// voter, so the nodes that have seen a quorum of the set in between must pass the epoch on.
     pub fn note_epoch(&mut self, epoch: u64) {
         if !is_off(Rule::EpochsOfSteps) {
             self.highest = self.highest.max(epoch);
         }
     }
 
-    /// A new configuration. Its voters come into force when the vote is free, or with the holder.
+    /// Applies a new configuration. Its voter set becomes active when the vote is free, or when the holder uses it.
     pub fn reconfigure(&mut self, now: Instant, voters: Voters) {
         self.is_unproven &= self.pending.as_ref() == Some(&voters);
         self.pending = (voters != self.voters).then_some(voters);
         self.forget(now);
     }
 
-    /// A new configuration whose voters do not come into force before they are [proven](Self::prove).
+    /// Applies a new configuration whose voter set must not become active before it is [proven](Self::prove).
     pub fn propose(&mut self, voters: Voters) {
         self.pending = (voters != self.voters).then_some(voters);
         self.is_unproven = self.pending.is_some();
     }
 
-    /// What came with a verdict or a release is on disk.
+    /// Confirms that a record returned with a reply or for a release is on disk.
     pub fn recorded(&mut self, record: &Record) {
         self.recorded = record.voters.digest();
         if let Some(vote) = &mut self.vote
@@ -374,7 +390,7 @@ impl Voter {
         }
     }
 
-    /// What time has ended.
+    /// Clears the state that has expired, and activates the pending voter set if that is now allowed.
     fn forget(&mut self, now: Instant) {
         self.vote.take_if(|vote| !vote.binds(now));
         self.unsettled.take_if(|until| now >= *until || self.vote.is_none());
@@ -390,17 +406,17 @@ impl Voter {
         }
     }
 
-    /// The voters of the configuration, in force or not.
+    /// The configured voter set, active or not.
     pub fn configured(&self) -> &Voters {
         self.pending.as_ref().unwrap_or(&self.voters)
     }
 
-    /// The voters that candidates may have to get this vote, now or when it is free.
+    /// The voter set that a candidate may use to get this vote, now or once it is free.
     pub fn accepted(&self) -> &Voters {
         self.pending.as_ref().filter(|_| !self.is_unproven).unwrap_or(&self.voters)
     }
 
-    /// Somebody asks for the vote.
+    /// Handles a request for a vote or a renewal.
     pub fn on_ask(&mut self, now: Instant, ask: &Ask) -> Step {
         self.forget(now);
         let (refused, record, afterwards) = match self.decide(now, ask) {
@@ -408,10 +424,11 @@ impl Voter {
             Err(refusal) => (Some(refusal), None, None),
         };
         if ask.kind == Kind::Renew {
-            // It was won without this vote: of two nodes, while this one was away.
+            // The epoch may have been won without this vote: with two nodes, while this one was absent.
             self.note_epoch(ask.epoch);
         }
-        // A candidate that comes again knows of the epoch that it was refused here: that tells nothing of what was promised before the start.
+        // A candidate that retries knows of the epoch that was refused here. That is no sign of a promise made before
+        // the start, so it must not trigger the wait.
         if refused.is_some() && ask.kind != Kind::Renew {
             let doubts = self.doubts.iter_mut().filter(|doubts| !doubts.are_raised_by(ask));
             doubts.for_each(|doubts| doubts.epoch = doubts.epoch.max(ask.epoch));
@@ -420,7 +437,8 @@ impl Voter {
         Step { verdict: Verdict { round: ask.round, highest: self.highest, refused, kept }, record, afterwards }
     }
 
-    /// What is to be written before the answer, and what after it.
+    /// Decides a request. If it is granted, returns the record to write before the reply and the record to write after
+    /// it.
     fn decide(&mut self, now: Instant, ask: &Ask) -> Result<(Option<Record>, Option<Record>), Refusal> {
         if let Some(vote) = self.vote.as_ref().filter(|vote| vote.holder != ask.node && !is_off(Rule::Bound)) {
             let (holder, ends) = (vote.holder.clone(), vote.ends());
@@ -430,13 +448,13 @@ impl Voter {
             });
         }
         let may_vote = self.mind_record(now, ask);
-        // Waiting is in vain where the configurations differ: that is to be told, and mended.
+        // If the voter sets differ, waiting would not help. Report the mismatch instead, so that it gets fixed.
         if self.may_agree(ask.voters) {
             may_vote?;
         }
         self.agree(now, ask)?;
         if let Some(vote) = self.vote.as_mut().filter(|vote| ask.kind == Kind::Renew && vote.epoch == ask.epoch) {
-            // Others count on what was recorded.
+            // The hold never grows within an epoch, because other nodes rely on the recorded hold.
             vote.hold = vote.hold.min(ask.hold);
             if !is_off(Rule::Renewal) {
                 vote.until = vote.until.max(now + with_drift(vote.hold));
@@ -444,17 +462,20 @@ impl Voter {
             vote.is_renewed = true;
             let binds_longer = vote.keep(Kept::new(now, ask));
             let record = (!vote.is_recorded).then(|| vote.record(now, self.highest, &self.voters));
-            // Until that is on disk it binds for longer than it must.
+            // Until the new record is on disk, the old one only binds for longer than necessary, so the reply need not
+            // wait.
             let is_freed = binds_longer && record.is_none();
             let afterwards = is_freed.then(|| vote.record(now, self.highest, &self.voters));
             return Ok((record, afterwards));
         }
         let is_stale = match ask.kind {
             Kind::Vote | Kind::First => ask.epoch <= self.highest,
-            // Who renews has won this epoch, and nobody else has: this vote was not among those that it got.
+            // A renewal may equal the highest epoch: its sender, and no other node, has won that epoch without this
+            // vote.
             Kind::Renew => ask.epoch < self.highest,
         };
-        // It could do no harm, but would keep everybody from the vote: a renewal may be heard after the word that its node is off.
+        // Granting a released lease could not cause two holders, but it would block the vote. A renewal may arrive
+        // after the report that its node is off.
         let is_released = self.released.as_ref().is_some_and(|(node, epoch)| *node == ask.node && ask.epoch <= *epoch);
         if (is_stale && !is_off(Rule::Epochs)) || is_released {
             return Err(Refusal::Stale);
@@ -465,8 +486,8 @@ impl Voter {
         Ok((Some(self.bind(now, ask)), None))
     }
 
-    /// Whether it may be voted at all, as far as it is known what was promised before the start. Who renews has won its lease, so nobody else has
-    /// won a later one.
+    /// Checks whether unknown promises from before the start forbid a vote. A renewal is always allowed: its sender has
+    /// won its lease, so no other node has won a later one.
     fn mind_record(&mut self, now: Instant, ask: &Ask) -> Result<(), Refusal> {
         if ask.kind == Kind::First && self.is_new {
             (self.waits_until, self.lost_at) = (None, None);
@@ -474,13 +495,15 @@ impl Voter {
         }
         if ask.kind == Kind::Renew {
             self.lost_at = None;
-            // Of two nodes the holder has its own vote, too. Whatever was promised here, nobody wins a lease beside it.
+            // With two nodes the holder has its own vote too, so no other node can win a lease, whatever was promised
+            // here.
             if is_pair(self.configured().len()) && ask.voters == self.configured().digest() {
                 self.waits_until = None;
             }
             return Ok(());
         }
-        // A node that comes back after an outage has not lost its vote for itself.
+        // A node that returns after an outage need not wait while its vote is still bound, or if a lease needs all
+        // votes.
         if self.vote.is_none()
             && !self.takes_all(ask)
             && let Some(doubts) = self.doubts.take_if(|doubts| doubts.are_raised_by(ask))
@@ -494,13 +517,14 @@ impl Voter {
         if left.is_zero() { Ok(()) } else { Err(Refusal::Waits { left }) }
     }
 
-    /// Whether a lease takes the votes of all that count. Its holder has its own then, and nobody wins another one with a vote that was forgotten here:
-    /// of two nodes one may have gone on while the other was off.
+    /// Whether a lease needs the votes of all voters. Its holder then has its own vote, so no other node can win with a
+    /// vote that was forgotten here. This matters with two nodes, where one may have continued while the other was off.
     fn takes_all(&self, ask: &Ask) -> bool {
         self.voters.majority() == self.voters.len() && ask.voters == self.voters.digest()
     }
 
-    /// The voters in force are the holder's while the vote is bound.
+    /// Checks the requester's voter set, and activates it if it is the pending one. While the vote is bound, the active
+    /// set is the holder's.
     fn agree(&mut self, now: Instant, ask: &Ask) -> Result<(), Refusal> {
         if !self.may_agree(ask.voters) {
             return Err(Refusal::Voters { ours: self.accepted().clone() });
@@ -526,14 +550,14 @@ impl Voter {
     }
 
     fn bind(&mut self, now: Instant, ask: &Ask) -> Record {
-        // What was promised to the same node before is still true.
+        // An earlier promise to the same node still holds.
         let before = self.vote.as_ref().map_or(now, |vote| vote.until);
         let until = before.max(now + with_drift(ask.hold));
         let (holder, hold) = (ask.node.clone(), ask.hold);
         let (kept, is_renewed) = (Kept::new(now, ask), ask.kind == Kind::Renew);
         let vote = Vote { holder, epoch: ask.epoch, hold, until, kept, is_renewed, is_recorded: false };
         self.highest = self.highest.max(ask.epoch);
-        // With a third voter what was forgotten counts again.
+        // If a lease needs all votes, keep the doubt: a forgotten promise matters again once a third voter is added.
         if !self.takes_all(ask) {
             self.doubts.iter_mut().for_each(|doubts| doubts.epoch = doubts.epoch.max(ask.epoch));
         }
@@ -543,12 +567,12 @@ impl Voter {
         record
     }
 
-    /// Somebody gives its vote back. What comes back is to be written; nobody waits for that.
+    /// Handles a release. Returns a record to write, but nothing needs to wait for that write.
     pub fn on_release(&mut self, now: Instant, release: &Release) -> Option<Record> {
         self.forget(now);
         if release.was_held {
             self.note_epoch(release.epoch);
-            // Whoever had a lease before that one has lost it.
+            // Any lease before the released one is over.
             self.doubts.iter_mut().for_each(|doubts| doubts.epoch = doubts.epoch.max(release.epoch));
         }
         if self.vote.as_ref().is_some_and(|vote| {
@@ -566,15 +590,16 @@ impl Voter {
         Some(Record { holder, epoch: self.highest, hold: Duration::ZERO, voters, kept: false, kept_for: None })
     }
 
-    /// Somebody else has heard that a node gave back its lease of this epoch. That may have been long ago: where records were lost since, a later
-    /// lease of that node has a lower one. So the word frees the vote for that epoch alone.
+    /// Handles a release that another node has forwarded. It frees the vote only for exactly this epoch: the release
+    /// may be old, and if records were lost since, a later lease of that node has a lower epoch.
     pub fn on_given_back(&mut self, now: Instant, node: &str, epoch: u64) -> Option<Record> {
         self.vote.as_ref().filter(|vote| vote.holder == node && vote.epoch == epoch)?;
         let release = Release { node: node.into(), epoch, successor: None, reserve: Duration::ZERO, was_held: false };
         self.on_release(now, &release)
     }
 
-    /// A node is off for certain: it runs nothing, whatever it was promised.
+    /// Treats the report that a node is certainly off as a release from it: the node runs nothing, whatever it was
+    /// promised.
     pub fn on_fenced(&mut self, now: Instant, node: &str, epoch: u64) -> Option<Record> {
         let release = Release { node: node.into(), epoch, successor: None, reserve: Duration::ZERO, was_held: true };
         self.on_release(now, &release)

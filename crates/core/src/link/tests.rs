@@ -5,7 +5,7 @@ use proptest::prelude::*;
 
 use super::*;
 
-/// Two ends, and for each direction and way what is under way.
+/// Both ends of a link, with the messages in flight for each direction and path.
 struct Pair {
     now: Instant,
     ends: [Link; 2],
@@ -37,7 +37,7 @@ impl Pair {
         }
     }
 
-    /// What is under way is lost with it.
+    /// Cuts a path. Its messages in flight are lost.
     fn cut(&mut self, way: usize) {
         for (end, lines) in self.ends.iter_mut().zip(&mut self.lines) {
             end.lose(way);
@@ -52,7 +52,7 @@ impl Pair {
         self.lines[from].iter_mut().flatten().for_each(|line| line.push_back(message.clone()));
     }
 
-    /// One message arrives that was said by `from`.
+    /// Delivers one message sent by `from`.
     fn arrive(&mut self, from: usize, way: usize) {
         let to = 1 - from;
         let Some(message) = self.lines[from][way].as_mut().and_then(VecDeque::pop_front) else { return };
@@ -89,7 +89,7 @@ fn what_was_under_way_over_the_only_way_comes_over_the_next_one() {
     let mut pair = Pair::new();
     pair.cut(1);
     pair.say(HERE);
-    // The other way comes up before the first one goes, with the message on it.
+    // The second path comes up before the first one fails with the message still in flight.
     pair.open(1);
     pair.say(HERE);
     pair.cut(0);
@@ -106,14 +106,14 @@ fn a_slow_way_does_not_hold_up_the_other_and_is_given_up_in_the_end() {
     }
     assert_eq!((pair.heard[THERE].as_str(), pair.ends[THERE].late(pair.now)), ("0 1 2 ", None));
     assert_eq!(pair.ends[THERE].next_deadline(), Some(pair.now + LATE));
-    // One that brings something in time, though late, is kept.
+    // A slow path is kept if it delivers before the timeout.
     pair.now = pair.now + LATE / 2;
     (0..2).for_each(|_| pair.arrive(HERE, 0));
     pair.now = pair.now + LATE / 2;
     assert_eq!(pair.ends[THERE].late(pair.now), None);
     pair.now = pair.now + LATE / 2;
     assert_eq!(pair.ends[THERE].late(pair.now), Some(0));
-    // All of it has come by now.
+    // The slow path has now caught up.
     pair.arrive(HERE, 0);
     assert_eq!((pair.ends[THERE].late(pair.now + LATE), pair.ends[THERE].next_deadline()), (None, None));
 }
@@ -134,7 +134,7 @@ fn what_has_come_is_not_kept_though_the_other_side_says_nothing() {
         pair.arrive_all();
     }
     assert!(pair.ends[HERE].unheard.len() <= usize::try_from(TELL_AFTER).unwrap());
-    // One that does not hear any more is lost, instead of filling the memory.
+    // A peer that stops acknowledging loses the link, so memory use stays bounded.
     let said = (0..=MAX_UNHEARD).map(|_| pair.ends[HERE].say(List::new())).filter(Result::is_err).count();
     assert!(said > 0 && pair.ends[HERE].unheard.len() == MAX_UNHEARD);
 }
@@ -151,13 +151,13 @@ fn who_does_not_keep_to_it_loses_the_way() {
     assert_eq!(hear(Some(1), 1), Err(Fault::Unsaid(1)));
     assert_eq!((hear(Some(1), 0), hear(Some(1), 0), hear(Some(0), 0)), (Ok(true), Ok(false), Ok(false)));
     assert!(matches!(link.hear(Instant::from_nanos(0), 0, List::new()), Err(Fault::Lacks(_))));
-    // A way that nobody has is nothing to fall over.
+    // An invalid path index does not cause a panic.
     assert_eq!((link.join(9).len(), link.has(9)), (0, false));
     link.lose(9);
 }
 
 proptest! {
-    /// Whatever is cut, comes back or is late: as long as one way is up, all is heard, once and in order.
+    /// Whichever paths fail, return or lag, every message arrives once and in order as long as one path is up.
     #[test]
     fn nothing_is_lost_as_long_as_one_way_is_up(steps in proptest::collection::vec((0..8_usize, 0..2_usize), 0..300)) {
         let mut pair = Pair::new();

@@ -1,36 +1,36 @@
-//! What a tenure says to originals alone.
+//! The actions of the role machine that apply only to legacy nodes.
 
 use crate::config::Address;
 use crate::tenure::session::SessionId;
 use crate::types::State;
 
-/// Something goes to a node of hastmon 0.3.
+/// An action directed at a legacy node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum OriginalAction {
     /// Primary: connect to a secondary, with all of the handshake, within the resource's `timeout`.
     Connect(SessionId, Address),
-    /// Close a connection, or give up making it.
+    /// Closes a connection or cancels a connection attempt.
     Disconnect(SessionId),
     /// Primary: send a heartbeat over a connection that is up.
     SendHeartbeat {
         /// The connection.
         link: SessionId,
-        /// The state here.
+        /// The state of the resource on this node.
         state: State,
-        /// The number of the heartbeat.
+        /// The sequence number of the heartbeat.
         seq: u64,
     },
     /// Secondary: answer a heartbeat.
     AnswerHeartbeat {
         /// The connection.
         link: SessionId,
-        /// The number of the question.
+        /// The sequence number of the heartbeat being answered.
         seq: u64,
-        /// The state here.
+        /// The state of the resource on this node.
         state: State,
     },
-    /// Watchdog: ask a remote for role and state, within the resource's `timeout`.
+    /// Witness: ask a remote node for its role and state, within the resource's `timeout`.
     Poll(SessionId, Address),
-    /// Watchdog: complain to a remote. No answer is expected.
+    /// Witness: send a complaint to a remote node. No reply is expected.
     Complain(Address),
 }

@@ -1,4 +1,4 @@
-//! What a tenure hears of originals alone.
+//! The inputs to the role machine that come only from legacy nodes.
 
 use alloc::string::String;
 
@@ -6,10 +6,10 @@ use crate::tenure::session::SessionEvent;
 use crate::tenure::session::SessionId;
 use crate::types::{Role, State};
 
-/// Something comes from a node of hastmon 0.3.
+/// An input from a legacy node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum OriginalInput {
-    /// Primary: news of a connection to a secondary.
+    /// Primary: an event on the connection to a secondary.
     Link(SessionId, SessionEvent),
     /// Secondary: a primary has connected.
     PrimaryConnected {
@@ -18,25 +18,25 @@ pub enum OriginalInput {
         /// The primary's address.
         from: String,
     },
-    /// Secondary: the primary asks for the state here.
+    /// Secondary: a heartbeat from the primary, which asks for the local state.
     Heartbeat {
-        /// On this connection.
+        /// The connection on which the heartbeat arrived.
         link: SessionId,
-        /// The number of the question.
+        /// The sequence number of the heartbeat.
         seq: u64,
     },
-    /// Secondary: the connection from the primary is gone.
+    /// Secondary: the connection from the primary was lost.
     PrimaryLost {
-        /// Which.
+        /// The lost connection.
         link: SessionId,
-        /// Why.
+        /// Why the connection was lost.
         why: String,
     },
-    /// Watchdog: a poll was answered, or why not.
+    /// Witness: the result of a poll.
     Polled {
-        /// Which poll.
+        /// The ID of the poll.
         link: SessionId,
-        /// What the remote is and how its resource does.
+        /// The remote node's role and the state of its resource, or why the poll failed.
         answer: Result<(Role, State), String>,
     },
 }

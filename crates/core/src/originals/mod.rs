@@ -1,8 +1,10 @@
-//! Nodes of hastmon 0.3 (`--legacy-peers`; the code calls them originals), spoken with by protocol 0, without the lease. `primaries.rs` is the part of the
-//! supervisor; in the tenure each role has a part that takes the place of [`Members`](crate::tenure). Nothing of the lease comes in.
+//! Support for legacy nodes (hastmon 0.3, `--legacy-peers`), which use protocol 0 and have no lease. `primaries.rs`
+//! belongs to the supervisor. In the role machine, each role has a component here that replaces
+//! [`Members`](crate::tenure). This module uses nothing from the lease.
 //!
-//! To drop protocol 0, remove this folder and its doors: `daemon/originals.rs`, `supervisor/originals.rs`, and `daemon/originals.rs` of the crate
-//! hastmon. The compiler then names what is left: each question `is_legacy`, whose answer is no from then on.
+//! To drop protocol 0, remove this folder and its entry points: `node/legacy.rs`, `resource/legacy.rs`, and
+//! `daemon/legacy.rs` in the crate hastmon. The compiler then points to what remains: the `is_legacy` checks, which
+//! become false.
 
 pub(crate) mod action;
 pub(crate) mod input;

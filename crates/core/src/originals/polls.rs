@@ -1,5 +1,5 @@
-//! The polls of a watchdog: it asks every remote for role and state at each heartbeat. Decides when a round is over, and complains when no primary runs
-//! the resource by what was answered.
+//! The polling of a legacy witness. At each heartbeat it asks every remote node for its role and state. This module
+//! decides when a round is over, and complains if the replies show no primary running the resource.
 
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
@@ -20,7 +20,7 @@ use crate::types::{Role, State};
 pub(crate) struct Polls {
     next_heartbeat: Instant,
     list: Vec<Polled>,
-    /// A round is under way that no judgement has ended yet.
+    /// Whether a round is in progress and has not been evaluated yet.
     round_open: bool,
 }
 
@@ -28,11 +28,11 @@ pub(crate) struct Polls {
 struct Polled {
     address: Address,
     poll: Option<SessionId>,
-    /// That poll was sent in an earlier round.
+    /// Whether the pending poll was sent in an earlier round.
     overdue: bool,
-    /// What it answered last; `None` when it did not.
+    /// The result of the last poll; `None` if it failed.
     known: Option<(Role, State)>,
-    /// It has answered since the last judgement.
+    /// Whether the node has replied in the current round.
     fresh: bool,
     unreached: Unreached,
 }
@@ -63,14 +63,15 @@ impl Polls {
         self.next_heartbeat
     }
 
-    /// At a heartbeat, who has not answered by now counts as silent: the settings promise a takeover in heartbeats, not in time-outs.
+    /// Ends the current round and starts the next. A node that has not replied by the heartbeat counts as silent,
+    /// because the settings promise a takeover in heartbeats, not in timeouts.
     pub(crate) fn on_timer(&mut self, now: Instant, base: &mut Base) {
         if now < self.next_heartbeat {
             return;
         }
         let late = now.since(self.next_heartbeat);
         if late > base.heartbeat() / 2 {
-            // The silence may be mine: begin anew instead of complaining.
+            // This node's own delay may have caused the silence, so start a new round instead of complaining.
             base.event(Event::WokeLate { by: late });
         } else if self.round_open {
             self.judge(now, base);
@@ -86,7 +87,7 @@ impl Polls {
         }
     }
 
-    /// One has answered, or why not. The round is over when all have.
+    /// Handles the result of a poll. The round ends when no poll is pending.
     pub(crate) fn on_answer(
         &mut self,
         now: Instant,
@@ -105,7 +106,8 @@ impl Polls {
             Err(why) => {
                 remote.known = None;
                 remote.unreached.tell(base, remote.address.to_string(), why.into());
-                // This silence has been counted in the round in which it was asked.
+                // This failure was already counted in the round in which the poll was sent, so poll again for this
+                // round.
                 if remote.overdue {
                     remote.ask(base);
                 }
@@ -116,7 +118,7 @@ impl Polls {
         }
     }
 
-    /// The end of a round: the secondaries are told when no primary runs the resource.
+    /// Evaluates a round, and complains to the secondaries if no primary runs the resource.
     fn judge(&mut self, now: Instant, base: &mut Base) {
         self.round_open = false;
         if self.list.iter().any(Polled::runs) {
@@ -131,7 +133,7 @@ impl Polls {
         }
     }
 
-    /// New settings: what is known of remotes that stay is kept.
+    /// Applies new settings. The state of remote nodes that remain is kept.
     pub(crate) fn reconfigure(&mut self, now: Instant, base: &mut Base, before: &Resource) {
         self.next_heartbeat = self.next_heartbeat.min(now + base.heartbeat());
         let mut old = core::mem::take(&mut self.list);
@@ -139,7 +141,8 @@ impl Polls {
             let kept = old.iter().position(|remote| remote.address == address).map(|at| old.swap_remove(at));
             self.list.push(kept.unwrap_or_else(|| Polled::new(address)));
         }
-        // A poll under way would go by the old limit. The silence is ours then, and the round begins anew.
+        // Pending polls would still use the old timeout, so cancel them. The round is discarded, because this node
+        // caused the missing replies.
         if base.resource.timeout != before.timeout {
             self.round_open = false;
             let polls = self.list.iter_mut().filter_map(|remote| remote.poll.take());

@@ -1,5 +1,5 @@
-//! The supervisor's side of one resource among originals: the handshakes of primaries, the one that is served, and the polls of watchdogs.
-//! Decides what a primary that calls is answered; never the role of this node.
+//! The supervisor's side of a resource in legacy mode: the handshakes of connecting primaries, and the primary being
+//! served. This module decides how to reply to a connecting primary, but not the role of this node.
 
 use alloc::vec::Vec;
 
@@ -15,43 +15,44 @@ use crate::time::{Duration, Instant};
 use crate::types::Role;
 use crate::wire::session::{Answer, Refusal};
 
-/// Handshakes of one remote for one resource that may be half done: it needs one, and may have left some behind. Counted for each remote by
-/// itself, so that none can keep another out.
+/// Maximum number of pending handshakes per remote node and resource. A node needs one and may have abandoned a few.
+/// The limit is per node so that one cannot lock out another.
 pub const MAX_HALF_OPEN: usize = 8;
-/// Two nodes that have yielded to each other choose among so many heartbeats when to stand again.
+/// The range, in heartbeats, of the random delay after which two nodes that yielded to each other may take over again.
 const YIELD_BEATS: u32 = 8;
 
-/// All that a supervisor knows among originals alone. A resource that has this has no lease.
+/// The supervisor's state in legacy mode. A resource that has this state has no lease.
 #[derive(Debug, Default)]
 pub(crate) struct Originals {
-    /// The connection from a primary that the tenure serves.
+    /// The connection from a primary that the role machine serves.
     pub(crate) served: Option<(SessionId, Address)>,
     /// The primary whose connection was lost last.
     pub(crate) lost: Option<Address>,
     half_open: Vec<HalfOpen>,
 }
 
-/// A primary that makes a step of its handshake.
+/// One handshake step of a connecting primary.
 #[derive(Debug)]
 pub(crate) struct Call {
     pub(crate) conn: ConnId,
     pub(crate) remote: Address,
-    /// At the first step the one that it is given, at the second the one that it shows.
+    /// The token to issue in the first step, or the token presented in the second.
     pub(crate) token: [u8; 16],
 }
 
-/// A handshake whose first step has been made.
+/// A handshake whose first step has been received.
 #[derive(Debug)]
 struct HalfOpen {
     call: Call,
     until: Instant,
-    /// The priority of a caller that is answered when the role has changed. `None`: it has its token, and will come with it.
+    /// The priority of a primary that gets its reply after the role change. `None` if it already has its token and the
+    /// second step is awaited.
     waits: Option<i32>,
 }
 
 impl Call {
-    /// How long a primary holds off that yields to one of its own priority. Two that take over at the same complaint yield to each other, and would
-    /// do so again at every following takeover: chance makes one of them the first.
+    /// Returns the hold-off of a primary that yields to one with the same priority. Two nodes that take over on the
+    /// same complaint yield to each other, and would do so again at every takeover. A random part breaks the tie.
     pub(crate) fn hold_off(&self, settings: &Resource) -> Duration {
         let [dice, ..] = self.token;
         let beats = settings.complaint_count.saturating_add(1).saturating_add(u32::from(dice) % YIELD_BEATS);
@@ -60,7 +61,7 @@ impl Call {
 }
 
 impl Originals {
-    /// The first step. `role`: that of this node, which has yielded by now if it has to; `None` while it changes.
+    /// Handles the first handshake step. `role` is this node's role after any yielding, or `None` during a role change.
     pub(crate) fn on_call(
         &mut self,
         cx: &mut Context<'_>,
@@ -74,7 +75,7 @@ impl Originals {
             Some(Role::Primary) => cx.refuse(call.conn, Refusal::HigherPriority(settings.priority)),
             Some(role @ (Role::Init | Role::Watchdog)) => cx.refuse(call.conn, Refusal::ActsAs(role)),
             _ if is_full => cx.refuse(call.conn, Refusal::Busy),
-            // A caller that waits must hear something before its own patience (its `timeout`) ends: silence would look like death.
+            // Reply before the peer's `timeout` expires, or it would take this node for dead.
             None => {
                 self.half_open.push(HalfOpen { call, until: cx.now + settings.timeout * 3 / 4, waits: Some(priority) })
             }
@@ -85,7 +86,8 @@ impl Originals {
         }
     }
 
-    /// The second step, on a second connection: a secondary's tenure is given both.
+    /// Handles the second handshake step, on a second connection. Both connections go to the role machine of the
+    /// secondary.
     pub(crate) fn on_token(
         &mut self,
         cx: &mut Context<'_>,
@@ -97,7 +99,7 @@ impl Originals {
             waits.is_none() && first.remote == call.remote && bool::from(first.token.ct_eq(&call.token))
         };
         let at = self.half_open.iter().position(fits).ok_or(Refusal::WrongToken)?;
-        // The first connection stays until its time is over: its end, seen first, would hide this answer.
+        // Keep the first connection until it times out. If the peer saw it close first, it would miss this refusal.
         let worker = worker.ok_or(Refusal::Busy)?;
         let Call { conn: asks, remote: from, .. } = self.half_open.swap_remove(at).call;
         let link = SessionId(cx.new_id());
@@ -106,14 +108,15 @@ impl Originals {
         Ok(())
     }
 
-    /// The role changes. Tokens of a secondary are worth nothing in another one, and a lost primary matters only to the node that replaces it.
+    /// Handles a role change. Tokens issued as secondary are invalid in any other role, and a lost primary matters only
+    /// to the node that takes over from it.
     pub(crate) fn on_role(&mut self, cx: &mut Context<'_>, reason: &RoleReason) {
         self.lost.take_if(|_| !reason.is_takeover());
         let given = self.half_open.extract_if(.., |half| half.waits.is_none());
         cx.out.extend(given.map(|half| Action::Close(half.call.conn)));
     }
 
-    /// The callers that have waited for the change of the role, with their priorities.
+    /// Takes the primaries that were waiting for the role change, with their priorities.
     pub(crate) fn take_waiting(&mut self) -> Vec<(Call, i32)> {
         let waiting = self.half_open.extract_if(.., |half| half.waits.is_some());
         waiting.filter_map(|half| Some((half.call, half.waits?))).collect()
@@ -127,7 +130,7 @@ impl Originals {
         self.half_open.iter().map(|half| half.until).min()
     }
 
-    /// Ends the handshakes whose time is over.
+    /// Ends the handshakes that have timed out.
     pub(crate) fn on_timer(&mut self, cx: &mut Context<'_>) {
         let now = cx.now;
         for half in self.half_open.extract_if(.., |half| now >= half.until) {

@@ -1,5 +1,5 @@
-//! The secondaries of a primary: it connects to each, tells it its state at every heartbeat, and hears theirs. Decides what the start waits for, and when
-//! this node is alone.
+//! The connections of a legacy primary to its secondaries. The primary connects to each one, sends its state at every
+//! heartbeat and receives theirs. This module decides what a start must wait for, and when this node is isolated.
 
 use alloc::format;
 use alloc::string::{String, ToString};
@@ -19,15 +19,16 @@ use crate::time::{Duration, Instant};
 use crate::types::State;
 use crate::wire::sentences;
 
-/// Answers come once in a heartbeat: with less than two heartbeats of silence, a late one would be taken for isolation.
+/// Minimum silence, in heartbeats, that counts as isolation. Replies come once per heartbeat, so with a lower limit a
+/// late reply would look like isolation.
 const LEAST_SILENT_HEARTBEATS: u32 = 2;
 
-/// How long a primary goes on when nobody hears it (hastmon 0.3: complaint_count × heartbeat_interval).
+/// Returns how long a primary continues without contact (in hastmon 0.3: `complaint_count` × `heartbeat_interval`).
 fn silence_limit(resource: &Resource) -> Duration {
     resource.heartbeat_interval * resource.complaint_count.max(LEAST_SILENT_HEARTBEATS)
 }
 
-/// Whether silence means something: with nobody to talk to it does not.
+/// Whether contact is expected at all. Without remotes or friends, silence means nothing.
 const fn expects_contact(resource: &Resource) -> bool {
     !resource.remotes.is_empty() || !resource.friends.is_empty()
 }
@@ -36,7 +37,7 @@ const fn expects_contact(resource: &Resource) -> bool {
 pub(crate) struct Secondaries {
     since: Instant,
     list: Vec<Remote>,
-    /// When one of them answered or somebody polled, last.
+    /// The last time a secondary replied or any node polled this one.
     last_contact: Instant,
 }
 
@@ -44,11 +45,11 @@ pub(crate) struct Secondaries {
 struct Remote {
     address: Address,
     link: Link,
-    /// The result of the first attempt to connect need not be waited for, or is known.
+    /// Whether the first connection attempt has finished or need not be awaited.
     tried: bool,
-    /// Its failure is the reason for this role.
+    /// Whether this node became primary because that remote node failed.
     replaced: bool,
-    /// Since when it says that it is busy: alive, and perhaps not yet done with stopping.
+    /// Since when the remote node has been busy: it is alive and may still be stopping the resource.
     busy_since: Option<Instant>,
     unreached: Unreached,
 }
@@ -81,30 +82,30 @@ impl Secondaries {
         Self { since: now, list, last_contact: now }
     }
 
-    /// When an answer is missing.
+    /// Returns when the oldest unanswered heartbeat times out.
     pub(crate) fn next_answer(&self, resource: &Resource) -> Option<Instant> {
         let waits = self.list.iter().filter_map(Remote::session).filter_map(|session| session.waits_since);
         waits.min().map(|since| since + resource.timeout)
     }
 
-    /// When this node has been alone for too long, if nobody is heard until then.
+    /// Returns when this node counts as isolated unless there is contact before.
     pub(crate) fn alone_at(&self, resource: &Resource) -> Option<Instant> {
         expects_contact(resource).then(|| self.last_contact + silence_limit(resource))
     }
 
-    /// Somebody has asked for the state.
+    /// Records that a node has polled this one, which counts as contact.
     pub(crate) const fn on_polled(&mut self, now: Instant) {
         self.last_contact = now;
     }
 
-    /// Silence begins when everybody had a chance to answer.
+    /// Does not count silence until every remote node has had a chance to reply.
     pub(crate) fn mind_beginning(&mut self, now: Instant, resource: &Resource) {
         if now.since(self.since) < resource.timeout && self.list.iter().any(|remote| !remote.tried) {
             self.last_contact = now;
         }
     }
 
-    /// Whether nobody has heard this node for too long.
+    /// Returns a reason to give up if this node has been isolated for too long.
     pub(crate) fn look_at_the_clock(&mut self, now: Instant, resource: &Resource) -> Option<GiveUp> {
         if !expects_contact(resource) {
             self.last_contact = now;
@@ -126,7 +127,7 @@ impl Secondaries {
         }
     }
 
-    /// A heartbeat: to those that are connected. `calls`: the others are called.
+    /// Sends a heartbeat to the connected secondaries. If `calls` is set, also connects to the others.
     pub(crate) fn beat(&mut self, now: Instant, base: &mut Base, calls: bool) {
         for remote in &mut self.list {
             match &mut remote.link {
@@ -141,7 +142,7 @@ impl Secondaries {
         }
     }
 
-    /// No connection that is made from now on would be of use: on the contrary, a new primary would yield to it.
+    /// Cancels the connection attempts. A new connection would now be harmful, because a new primary would yield to it.
     pub(crate) fn stop_connecting(&mut self, base: &mut Base) {
         for remote in &mut self.list {
             if let Link::Connecting(link) = remote.link {
@@ -151,7 +152,7 @@ impl Secondaries {
         }
     }
 
-    /// News of a connection; a better primary is a reason to give up.
+    /// Handles a connection event. Returns a reason to give up if the remote node is a primary with a better priority.
     pub(crate) fn on_link(
         &mut self,
         now: Instant,
@@ -186,19 +187,21 @@ impl Secondaries {
                 return Some(GiveUp::Outranked { remote: name, theirs, ours });
             }
             SessionEvent::Failed(why) | SessionEvent::NotListening(why) => remote.lose(base, why),
-            // An original answers only when its `stop` is done. The one that this node replaces is silent because it hangs.
+            // A legacy node replies only after its `stop` has finished, so silence means busy. The node that this one
+            // replaces is the exception: it is silent because it hangs.
             SessionEvent::Silent(why) => {
                 let busy_since = remote.busy_since.unwrap_or(now);
                 remote.lose(base, why);
                 remote.busy_since = (!remote.replaced).then_some(busy_since);
             }
-            // Of protocol 1.
+            // These events occur only in protocol 1.
             SessionEvent::Welcome(_) | SessionEvent::Heard(_) | SessionEvent::Dead => {}
         }
         None
     }
 
-    /// New settings: connections to remotes that stay are kept. What was no silence by the settings before is none by the new ones.
+    /// Applies new settings and keeps the connections to remote nodes that remain. Silence that was acceptable under
+    /// the old settings does not count as isolation under the new ones.
     pub(crate) fn reconfigure(&mut self, now: Instant, base: &mut Base, before: &Resource) {
         if !expects_contact(before) || silence_limit(&base.resource) < silence_limit(before) {
             self.last_contact = now;
@@ -211,7 +214,7 @@ impl Secondaries {
         for mut remote in old {
             remote.close(base);
         }
-        // What is under way would go by the old limit.
+        // Pending connection attempts would still use the old timeout.
         if base.resource.timeout != before.timeout {
             let attempts = self.list.iter_mut().filter(|remote| matches!(remote.link, Link::Connecting(_)));
             attempts.for_each(|remote| remote.close(base));
@@ -228,7 +231,7 @@ impl Secondaries {
         self.list.iter().map(|remote| RemoteReport::Connected(remote.session().is_some())).collect()
     }
 
-    /// One that runs the resource, or is about to.
+    /// Returns a remote node that is running or starting the resource.
     pub(crate) fn that_runs(&self) -> Option<(String, State)> {
         self.that_is(&[State::Run, State::Starting])
     }
@@ -240,7 +243,7 @@ impl Secondaries {
         })
     }
 
-    /// What the start waits for.
+    /// Returns why the resource may not be started yet.
     pub(crate) fn why_not_start(&self, now: Instant, base: &Base) -> Option<String> {
         if let Some((remote, state)) = self.that_is(&[State::Run, State::Starting, State::Stopping]) {
             return Some(format!("{remote} reports {state}"));
@@ -253,15 +256,16 @@ impl Secondaries {
             Link::Up(session) => !session.is_settled(),
             Link::Down | Link::Connecting(_) => !remote.tried,
         })?;
-        // The caller bounds each attempt to connect by `timeout`, and silence on a connection is bounded as well.
+        // The wait is bounded: `timeout` limits each connection attempt and also the silence on a connection.
         (now.since(self.since) < patience || open.session().is_some())
             .then(|| format!("waiting to hear from {} that it does not run there", open.address))
     }
 }
 
 impl Session {
-    /// A secondary answers "unknown" until its first `status` has ended. It gets one more heartbeat for that;
-    /// one whose script never gives an answer must not keep the service down.
+    /// Whether the secondary's state is known well enough to start. A secondary replies "unknown" until its first
+    /// `status` has finished, and gets one more heartbeat for that. A script that never answers must not keep the
+    /// service down.
     fn is_settled(&self) -> bool {
         self.answers >= 2 || (self.answers == 1 && self.state != State::Unknown)
     }
@@ -300,12 +304,13 @@ impl Remote {
         }
     }
 
-    /// A node that is changing its role says so, and needs at most the time of a `stop`. One that is busy for longer has another trouble.
+    /// Whether the remote node is still changing its role. That takes at most as long as a `stop`; a node that is busy
+    /// for longer has some other problem.
     fn is_busy(&self, now: Instant, base: &Base) -> bool {
         self.busy_since.is_some_and(|since| now.since(since) < base.patience_with_others(base.resource.stop_timeout))
     }
 
-    /// Takes an answer; says whether it is one.
+    /// Handles a heartbeat reply and returns whether it was valid.
     fn on_answer(&mut self, base: &mut Base, seq: u64, state: Result<State, i16>) -> bool {
         let Link::Up(session) = &mut self.link else { return false };
         let id = session.id;
@@ -326,7 +331,7 @@ impl Remote {
         false
     }
 
-    /// The connection, or the attempt to make it, has come to nothing.
+    /// Handles a lost connection or a failed connection attempt.
     fn lose(&mut self, base: &mut Base, why: String) {
         let was_up = self.session().is_some();
         self.link = Link::Down;

@@ -1,4 +1,5 @@
-//! The primary that a secondary serves: it asks for the state here at every heartbeat, and is gone when it does not.
+//! The connection from a legacy primary to this secondary. The primary asks for the local state at every heartbeat, and
+//! counts as lost when it stops doing so.
 
 use alloc::format;
 use alloc::string::{String, ToString};
@@ -16,19 +17,20 @@ use crate::tenure::session::SessionId;
 use crate::time::{Duration, Instant};
 use crate::types::State;
 
-/// Two heartbeats without a word from the primary, and the connection counts as lost (as in hastmon 0.3).
+/// The connection counts as lost after two heartbeats without a message from the primary, as in hastmon 0.3.
 fn silence_limit(base: &Base) -> Duration {
     base.heartbeat() * 2
 }
 
-/// News that are not for this tenure. A primary that it does not serve is not kept waiting.
+/// Handles an input that does not apply to the current role. A connecting primary is disconnected so that it does not
+/// keep waiting.
 pub(crate) fn turn_away(base: &mut Base, said: &OriginalInput) {
     if let OriginalInput::PrimaryConnected { link, .. } = said {
         base.act(Action::Original(OriginalAction::Disconnect(*link)));
     }
 }
 
-/// One at most.
+/// The primary being served, if any.
 #[derive(Debug, Default)]
 pub(crate) struct Served(Option<Primary>);
 
@@ -40,7 +42,7 @@ struct Primary {
 }
 
 impl Served {
-    /// When it counts as gone.
+    /// Returns when the primary counts as lost.
     pub(crate) fn silent_at(&self, base: &Base) -> Option<Instant> {
         self.0.as_ref().map(|primary| primary.last_heard + silence_limit(base))
     }
@@ -51,7 +53,7 @@ impl Served {
         Self::lost(base, silent, format!("no heartbeat for {limit:?}"));
     }
 
-    /// News of a primary. `state`: what it is told of the resource here when it asks.
+    /// Handles an input from a primary. `state` is the local state to report in heartbeat replies.
     pub(crate) fn hear(&mut self, now: Instant, base: &mut Base, said: OriginalInput, state: State) {
         match said {
             OriginalInput::PrimaryConnected { link, from } if base.ending.is_none() => {
@@ -75,7 +77,8 @@ impl Served {
         }
     }
 
-    /// New settings. A connection from who is still a remote is kept, and its silence counts from now.
+    /// Applies new settings. The connection is kept if the primary is still a remote, and its silence is counted from
+    /// now.
     pub(crate) fn reconfigure(&mut self, now: Instant, base: &mut Base) {
         let stays = |from: &str| base.resource.remotes.iter().any(|remote| remote.to_string() == from);
         let gone = self.0.take_if(|primary| !stays(&primary.from));

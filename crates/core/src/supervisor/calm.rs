@@ -1,7 +1,8 @@
-//! A calm resource: its [`Routine`] is repeated at each heartbeat, with a few bytes on each link and without waking its guardian. The node at the other end
-//! takes them for the beat that they stand for, and says only whether its answer would be another one. Whatever is not as it was ends the calm.
+//! Steady mode: the fast path for heartbeats in which nothing changes. The resource repeats its [`Routine`] at each
+//! heartbeat, with a few bytes per link and without waking its worker. The peer treats these bytes as a repeat of the
+//! last full heartbeat, and replies only whether its answer would differ. Any change ends steady mode.
 //!
-//! A lease that is renewed here counts from before the first question, as any.
+//! As on the normal path, a lease renewed here counts from before the first request was sent.
 
 use alloc::boxed::Box;
 use alloc::sync::Arc;
@@ -26,61 +27,65 @@ use crate::time::{Duration, Instant, next_beat};
 use crate::types::{Role, State};
 use crate::wire::bundle::Echo;
 
-/// Heartbeats with a call of `status` are spread over so many moments of the interval, and the others are all at one: few and large messages.
-/// Each moment wakes the daemon several times. With fewer, the last of a thousand scripts would wait for a notable part of a heartbeat.
+/// Heartbeats that run `status` are spread over this many points of the interval. All others share one point, which
+/// gives few, large messages. Each point wakes the daemon several times, but with fewer points the last of a thousand
+/// scripts would wait for a notable part of a heartbeat.
 const GROUPS: u64 = 8;
 
-/// A guardian is asked for a sign of life after this time. It is asked at once when it is needed.
+/// The interval at which a worker is pinged in steady mode. It is contacted at once when it is needed.
 const SIGN_TIME: Duration = Duration::from_secs(20);
 
-/// In heartbeats, that is so many at least and at most.
+/// The lower and upper bounds of `SIGN_TIME`, in heartbeats.
 const SIGN_BEATS: RangeInclusive<u32> = 2..=32;
 
-/// Of hundreds no more than so many are asked in a heartbeat: to wake one costs as much as ten calm heartbeats.
+/// With hundreds of resources, at most this many workers are pinged per heartbeat. Waking one costs as much as ten
+/// steady heartbeats.
 const SIGNS_PER_BEAT: usize = 8;
 
-/// A call of `status` that has not ended after its time limit, or after so many heartbeats, is left to the guardian.
+/// A `status` run that exceeds its timeout, or this many heartbeats, is left to the worker.
 const LATE_BEATS: u32 = 3;
 
-/// When a link is lost or a daemon replaced, the scripts of many resources are left alone for so long: the leases need the processor first.
+/// After a link is lost or a daemon is replaced, a node with many resources defers their scripts for this long. The
+/// leases need the CPU first.
 pub(super) const RESTART_GRACE: Duration = Duration::from_secs(3);
-/// Rounds whose answers still count: those that a lease of usual length may wait for.
+/// The number of recent rounds whose replies still count: as many as a lease of usual length may wait for.
 const MAX_ROUNDS: usize = 4;
 
 #[derive(Debug)]
 pub(super) struct Calm {
     routine: Routine,
     places: Vec<Place>,
-    /// Heartbeats that may still pass without a word.
+    /// The number of heartbeats that may still be skipped before the next message.
     rests: u32,
-    /// Nodes that have not voted in this heartbeat, and those that are lost.
+    /// The number of peers that reported a change instead of voting in this heartbeat. `lost` counts the peers whose
+    /// session failed.
     changed: usize,
     pub(super) lost: usize,
     sign_beats: u32,
-    /// The last rounds of votes, the newest first: when each began, and how many it has got.
+    /// The latest vote rounds, newest first: the start time of each, and the number of votes it has received.
     votes: [(Instant, usize); MAX_ROUNDS],
-    /// Until when they have renewed the lease.
+    /// The lease end that the rounds in steady mode have reached.
     until: Option<Instant>,
     probe: Arc<Probe>,
     check: Option<Check>,
 }
 
-/// A call of `status` that is under way.
+/// A `status` run in progress.
 #[derive(Debug)]
 struct Check {
     number: u64,
     due: Instant,
-    /// Heartbeats since, but for those in which it has waited for the machine.
+    /// Heartbeats since the run was due, excluding those in which it waited because the host was busy.
     late: u32,
 }
 
 impl Supervisor {
-    /// Nothing is under way that the tenure does not know of.
+    /// Whether steady mode is allowed: nothing is in progress that the role machine does not know about.
     fn may_be_calm(&self, now: Instant) -> bool {
         let is_busy = self.leaving || self.switchover.is_some() || self.wanted_by.is_some();
-        // Of two nodes the holder must be the first to notice that they do not hear each other.
+        // With two nodes and fencing, the holder must be the first to notice a partition.
         let must_watch = self.peers.fence.is_busy() || (self.latest.acts_as_primary && is_fenced_pair(&self.settings));
-        // A node that has just called, and is not reached, is called back first.
+        // If an unreachable peer has just connected to this node, connect back to it first.
         let mut missing = self.members().into_iter().flat_map(|lease| lease.unreached(&self.settings));
         let span = self.settings.heartbeat_interval * FIRST_CALL_BEATS;
         let is_called_back = missing.any(|(node, _)| self.peers.has_just_come(now, node.as_str(), span));
@@ -125,30 +130,33 @@ impl Supervisor {
         Some(())
     }
 
-    /// From then on the lease is renewed by all means, and the guardian must be awake.
+    /// The time from which renewing the lease is urgent, and the worker must be awake.
     fn lease_is_late_at(&self) -> Option<Instant> {
         Some(self.lease_until? - (self.settings.heartbeat_interval / 2).max(self.settings.lease / 6))
     }
 
-    /// When the calm ends by itself. A lease that is not late before the next heartbeat is looked at then.
+    /// When steady mode ends by itself. A lease that does not become urgent before the next heartbeat is checked at
+    /// that heartbeat.
     pub(super) fn calm_ends(&self) -> Option<Instant> {
         let turn = self.latest.tenure.as_ref()?.base.ward.chores_at;
         let routine = &self.latest.calm.as_ref()?.routine;
         [routine.ends, self.lease_is_late_at().filter(|at| *at <= routine.due), turn].into_iter().flatten().min()
     }
 
-    /// Ends the calm, if it is calm. `said`: by `status`, which is news.
+    /// Leaves steady mode, if it is active. `said` is an unexpected result of `status`, if that is the cause.
     pub(crate) fn wake(&mut self, cx: &mut Context<'_>, said: Option<Exit>) {
         let (Some(calm), Some(tenure)) = (self.latest.calm.take(), &mut self.latest.tenure) else { return };
         calm.until.into_iter().for_each(|until| tenure.carried_on(cx.now, until));
-        // A lost node is news for all resources in the same moment: their scripts keep their places in the heartbeat.
+        // The loss of a node wakes all resources at once, so their `status` runs keep their offsets within the
+        // heartbeat.
         let status_at = if said.is_none() && cx.common.has_many() { calm.routine.due.max(cx.now) } else { cx.now };
         tenure.wake(cx.now, status_at, said, calm.check.is_some());
         cx.out.extend(calm.check.map(|check| Action::EndCheck(check.number)));
         self.peers.fence.wake(cx.now);
     }
 
-    /// Another node has news, which a beat will bring. `lacks_vote`: they have come in the place of its vote.
+    /// Handles a peer's signal that its state has changed; a full heartbeat will fetch the details. `lacks_vote` means
+    /// that the signal came instead of its vote.
     pub(crate) fn on_news(&mut self, cx: &mut Context<'_>, lacks_vote: bool) {
         if let Some(calm) = &mut self.latest.calm {
             calm.changed += usize::from(lacks_vote);
@@ -156,7 +164,8 @@ impl Supervisor {
         }
     }
 
-    /// Changes the tenure by news of another node. Those come for all resources in the same moment, so many act on them in turn.
+    /// Applies a change caused by a peer to the role machine. Such changes arrive for all resources at once, so a node
+    /// with many resources throttles its reaction.
     pub(super) fn in_turn(&mut self, cx: &mut Context<'_>, change: impl FnOnce(&mut Tenure)) {
         let can_wait = self.latest.calm.is_some()
             && self.put_off(cx, Duration::ZERO)
@@ -167,7 +176,9 @@ impl Supervisor {
         }
     }
 
-    /// One of many gets a turn for its news and chores, unless it has one. False: they cannot wait, as it is one of few, or it is not known to be as it should.
+    /// On a node with many resources, schedules a throttled time for peer changes and deferred hooks, unless one is
+    /// already set. Returns `false` if the work cannot wait: there are few resources, or this one is not known to be
+    /// healthy.
     pub(super) fn put_off(&mut self, cx: &mut Context<'_>, at_least: Duration) -> bool {
         let is_well = |tenure: &Tenure| {
             self.latest.calm.is_some() || (tenure.role(), tenure.state()) == (Role::Primary, State::Run)
@@ -182,7 +193,7 @@ impl Supervisor {
         ward.map(|ward| ward.chores_at.get_or_insert_with(|| line.join(cx.now + at_least))).is_some()
     }
 
-    /// The heartbeat that was planned for `due`. Says whether more has changed than that what is expected may come later.
+    /// Runs the steady heartbeat planned for `due`. Returns whether anything changed other than deadlines moving later.
     pub(crate) fn repeat(&mut self, cx: &mut Context<'_>, id: WorkerId, due: Instant) -> bool {
         let late_at = self.lease_is_late_at().unwrap_or(FOR_EVER);
         let Some(calm) = self.latest.calm.as_deref_mut().filter(|calm| calm.routine.due == due) else { return false };
@@ -198,7 +209,7 @@ impl Supervisor {
         }
         calm.routine.due = next_beat(due, now, heartbeat);
 
-        // Those that rest speak at the same heartbeats, in one message.
+        // Resources that skip heartbeats all send at the same heartbeats, so that they share one message.
         let is_in_step = (due.as_nanos() / interval(heartbeat)).is_multiple_of(calm.routine.beats.into());
         if calm.rests == 0 || is_in_step {
             calm.say_again(cx, id);
@@ -222,13 +233,13 @@ impl Supervisor {
         true
     }
 
-    /// Renews the lease of a calm resource between two heartbeats; `None`: that takes more.
+    /// Renews the lease in steady mode between two heartbeats. Returns `None` if the normal path is needed.
     pub(super) fn renew_now(&mut self, cx: &mut Context<'_>) -> Option<()> {
         let (id, calm) = (self.worker()?, self.latest.calm.as_mut()?);
         self.peers.vote_again(cx.now, &self.settings, &calm.routine.lease.as_ref()?.ask).then(|| calm.say_again(cx, id))
     }
 
-    /// Another node has voted for what was repeated at `began`.
+    /// Counts a peer's vote for the round that was sent at `began`.
     pub(crate) fn on_vote(&mut self, cx: &mut Context<'_>, id: WorkerId, began: Instant) -> Option<()> {
         let calm = self.latest.calm.as_deref_mut()?;
         let held = calm.routine.lease.as_ref()?;
@@ -242,7 +253,7 @@ impl Supervisor {
         Some(())
     }
 
-    /// A call of `status` has ended. Says whether something follows from it.
+    /// Handles the result of a `status` run. Returns whether it has any consequences.
     pub(crate) fn on_checked(&mut self, cx: &mut Context<'_>, checked: Checked) -> bool {
         let Checked { id, exit, took, output } = checked;
         let (Some(calm), Some(tenure)) = (&mut self.latest.calm, &mut self.latest.tenure) else {
@@ -263,8 +274,8 @@ impl Supervisor {
         true
     }
 
-    /// Another node says its last beat again; whether nothing follows from it but what followed from the last one, and
-    /// the answer is the same. Otherwise it has to be heard as any ([`on_again`](Self::on_again)).
+    /// Handles a repeated heartbeat from a peer on the fast path. Returns `true` if it has the same effect and the same
+    /// reply as the last one. Otherwise it must be processed in full by [`on_again`](Self::on_again).
     pub(crate) fn goes_on(&mut self, now: Instant, conn: ConnId) -> bool {
         let is_calm =
             !self.is_legacy() && self.switchover.is_none() && standby::unfit(now, self) == *self.peers.unfit();
@@ -286,7 +297,7 @@ impl Supervisor {
         is_known
     }
 
-    /// Another node says its last beat again.
+    /// Processes a repeated heartbeat from a peer in full.
     pub(crate) fn on_again(&mut self, cx: &mut Context<'_>, conn: ConnId) -> Echo {
         let Some(said) = self.peers.repeat(conn) else { return Echo::Other };
         self.on_said(cx, conn, said);
@@ -295,7 +306,8 @@ impl Supervisor {
 }
 
 impl Calm {
-    /// Begins a round, for which this node has given its own vote. The answers to two rounds of one moment could not be told apart.
+    /// Starts a round for which this node has already given its own vote. At most one round starts per instant, because
+    /// the replies could not be told apart.
     fn say_again(&mut self, cx: &mut Context<'_>, id: WorkerId) {
         if self.votes[0].0 != cx.now {
             self.places.iter().for_each(|place| cx.common.links.repeat(cx.now, *place, id));
@@ -304,12 +316,12 @@ impl Calm {
         }
     }
 
-    /// News wait for their turn as long as a majority renews the lease.
+    /// Whether a quorum still renews the lease. Peer changes may be deferred only while it does.
     fn has_majority(&self) -> bool {
         self.routine.lease.as_ref().is_none_or(|held| self.places.len() + 1 >= held.majority + self.changed + self.lost)
     }
 
-    /// Whether the script takes too long. Asked once in a heartbeat.
+    /// Whether the `status` run takes too long. Call it once per heartbeat.
     fn is_stuck(&mut self, cx: &Context<'_>, heartbeat: Duration, lateness: &mut Lateness) -> bool {
         let Some(check) = &mut self.check else { return false };
         if cx.common.routines.checks.holds_up(cx.now, check.number) {
@@ -325,13 +337,13 @@ fn interval(heartbeat: Duration) -> u64 {
     u64::try_from(heartbeat.as_nanos()).unwrap_or(u64::MAX).max(1)
 }
 
-/// The last heartbeat of a group that is not after `due`.
+/// The latest heartbeat time of `group` that is not after `due`.
 fn in_step(due: Instant, heartbeat: Duration, group: u64) -> Instant {
     let interval = interval(heartbeat);
     due - Duration::from_nanos(due.as_nanos().wrapping_add(interval / GROUPS * group) % interval)
 }
 
-/// After how many heartbeats the guardian of one of so many resources is asked for a sign of life.
+/// The number of heartbeats between two pings of a worker, given the number of resources.
 fn sign_beats(heartbeat: Duration, resources: usize) -> u32 {
     let beats = SIGN_TIME.as_nanos() / heartbeat.as_nanos().max(1);
     let beats = u32::try_from(beats).unwrap_or(u32::MAX).clamp(*SIGN_BEATS.start(), *SIGN_BEATS.end());

@@ -1,4 +1,4 @@
-//! What a supervisor needs from the daemon while it decides.
+//! The daemon state that a supervisor needs for its decisions.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
@@ -16,24 +16,25 @@ use crate::names::Names;
 use crate::time::Instant;
 use crate::wire::session::{Answer, Refusal};
 
-/// To call the scripts of so many less often would not relieve a machine, and their deaths would be seen late.
+/// Shed load only above this many resources. With fewer, rarer `status` runs save little and delay failure detection.
 const FEW_RESOURCES: usize = 32;
 
-/// What all supervisors of a node have in common.
+/// State shared by all supervisors of a node.
 #[derive(Debug, Default)]
 pub(crate) struct Common {
-    /// Differs from start to start of the daemon.
+    /// A value that differs for each start of the daemon.
     pub(crate) seed: u64,
     pub(crate) next_id: u64,
-    /// How many the configuration has.
+    /// The number of configured resources.
     pub(crate) resources: usize,
-    /// The daemon has been told to stop.
+    /// The daemon is shutting down.
     pub(crate) stopping: bool,
     pub(crate) has_hardware_watchdog: bool,
     pub(crate) pace: Pace,
-    /// When another node was heard to have begun with one of those that wait for their turn there: it gets on with them.
+    /// When another node was last seen to give a start slot to one of its queued resources. This shows that its queue
+    /// is moving.
     pub(crate) turn_came_elsewhere: Option<Instant>,
-    /// What the names of the configuration stand for.
+    /// The resolved addresses of the host names in the configuration.
     pub(crate) names: Names,
     pub(crate) rivals: Rivals,
     /// Resources of a fenced pair whose primary is this node and cannot run them.
@@ -41,7 +42,7 @@ pub(crate) struct Common {
     pub(crate) links: Links,
     /// For nodes with several addresses: whether each configured address worked when a link last reported on it.
     pub(crate) paths: BTreeMap<String, bool>,
-    /// Switchovers that do not take place, and why: `explain` adds what to do about it.
+    /// Refused switchovers, with the reason. `explain` adds advice to it.
     pub(crate) refusals: Vec<(WorkerId, String)>,
     pub(crate) routines: Routines,
 }
@@ -51,13 +52,14 @@ impl Common {
         Self { seed, names, ..Self::default() }
     }
 
-    /// Whether the scripts of this node could be what keeps it busy.
+    /// Whether this node has so many resources that their scripts could overload it.
     pub(crate) const fn has_many(&self) -> bool {
         self.resources > FEW_RESOURCES
     }
 }
 
-/// What a [`Supervisor`](super::Supervisor) needs from the daemon while it decides: a place for actions, and what it shares with the others.
+/// The context of one [`Supervisor`](super::Supervisor) call: the time, the state shared with other supervisors, and
+/// the output list for actions.
 pub(crate) struct Context<'a> {
     pub(crate) now: Instant,
     pub(crate) common: &'a mut Common,
@@ -69,7 +71,8 @@ impl Context<'_> {
         self.out.push(Action::Event(Some(settings.name.clone()), event));
     }
 
-    /// Whether a script is told of a complaint. That comes again at the next heartbeat, and a thousand scripts would leave no time for the takeovers.
+    /// Whether the hook for a complaint may run now. Complaints repeat at every heartbeat, and a thousand scripts would
+    /// leave no time for the takeovers.
     pub(crate) fn may_complain(&mut self) -> bool {
         !self.common.has_many() || self.common.pace.complaints.pass(self.now) == self.now
     }

@@ -1,4 +1,5 @@
-//! The end of a guardian's process: decides what may still run, whether the role changes, and when the next guardian begins.
+//! Handles the exit of a worker: decides what may still be running, whether the role changes, and when the next worker
+//! starts.
 
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
@@ -14,48 +15,52 @@ use crate::tenure::farewell::{Farewell, WorkerExit};
 use crate::time::Duration;
 use crate::types::{Role, State};
 
-/// A guardian that died is followed by a new one after this pause, so that one that dies at once does not burn the machine.
+/// The delay before a dead worker is replaced, so that a worker that dies immediately does not overload the host.
 pub(super) const RESTART_PAUSE: Duration = Duration::from_secs(1);
-/// With the lease, the pause is this part of a heartbeat at most: what runs must be stopped before the lease of the guardian that died is over.
+/// In lease mode, the restart delay is at most a heartbeat divided by this value. The resource must be stopped before
+/// the dead worker's lease is over.
 const RESTARTS_PER_HEARTBEAT: u32 = 4;
-/// One that ends at once, again and again, is tried after pauses that grow up to this one: what it lacks (memory, descriptors) is missing for a
-/// while, and each end is told.
+/// The limit of the growing delay for workers that keep dying immediately. What they lack (memory, descriptors) is
+/// usually missing for a while, and each exit is logged.
 const LONGEST_RESTART_PAUSE: Duration = Duration::from_secs(30);
-/// A `stop` that fails again and again is tried after pauses that grow up to this one: the resource may run twice meanwhile.
+/// The limit of the growing delay between attempts of a failing `stop`. It is short because the resource may be running
+/// on two nodes meanwhile.
 const LONGEST_STOP_PAUSE: Duration = Duration::from_secs(8);
-/// The exit code of a guardian that asks to be started again (sysexits: EX_TEMPFAIL).
+/// The exit code with which a worker asks to be restarted (`EX_TEMPFAIL` in sysexits).
 const TEMPORARY_FAILURE: i32 = 75;
 
-/// What the ends of guardians have left behind.
+/// State left by the exits of earlier workers.
 #[derive(Debug, Default)]
 pub(super) struct Ends {
-    /// How many guardians have ended at once, one after the other, while no lease ran.
+    /// The number of consecutive workers that exited immediately while no lease was held.
     at_once: u32,
-    /// Why no guardian could be started, as told.
+    /// The logged reason why no worker could be started.
     pub(super) not_started: Option<String>,
-    /// What the starts came to after which this node gave up, last; or the `stop` that is tried again.
+    /// The failed starts after which this node last gave up, or the failures of the `stop` that is being retried.
     pub(super) gave_up_over: Vec<Failure>,
-    /// The last guardian died, or could not stop what it had in hand, and that may still run: the script that can stop it.
+    /// Set if the last worker died or failed to stop the resource, which may still be running. Holds the script that
+    /// can stop it.
     pub(super) left_running: Option<Started>,
-    /// How many guardians in a row have said that they could not.
+    /// The number of consecutive workers that reported a failure to stop the resource.
     pub(super) stops_in_vain: u32,
-    /// Guardians that were started for that since the resource is to leave.
+    /// The number of workers started to stop the resource since it began leaving.
     pub(super) last_workers: u32,
-    /// The resource may run here without a right to: a `stop` has failed, or a primary has died that was to stop it or that had no kept votes. Until it
-    /// is known that it does not run.
+    /// The resource may be running here without permission: a `stop` failed, or a primary's worker died that had to
+    /// stop it or had no pinned votes. Stays set until the resource is known to be stopped, or this node holds the
+    /// lease as primary.
     pub(super) must_stop: bool,
-    /// It was to end here, and could not be stopped.
+    /// The resource is leaving this node but could not be stopped.
     pub(super) stays: bool,
 }
 
 impl Supervisor {
-    /// The guardian's process has ended, or could not be started.
+    /// Handles a worker process that has exited or could not be started.
     pub(crate) fn on_worker_exit(&mut self, cx: &mut Context<'_>, id: WorkerId, exit: WorkerExit) {
         if self.worker() != Some(id) {
             return;
         }
         self.wake(cx, None);
-        // A guardian that was told to leave had nothing left to do, however it has ended.
+        // A worker that was already dismissed had nothing left to do, so the way it exited does not matter.
         let exit =
             self.latest.tenure().and_then(|tenure| tenure.farewell().cloned()).map_or(exit, WorkerExit::Farewell);
         self.on_primary_gone(cx.now, None);
@@ -70,16 +75,16 @@ impl Supervisor {
         let wanted = self.wanted_by.take().is_some();
         let is_over = self.lease_until.is_some_and(|until| cx.now >= until && !may_run);
         if matches!(exit, WorkerExit::Farewell(_)) && (is_over || (!self.is_paused() && self.runs_for_ever())) {
-            // It has stopped what the votes were given for.
+            // The worker has stopped the resource that the votes were given for.
             self.lease_until = None;
         }
         let ended_as_told = matches!(self.worker, Process::Ending { .. });
         self.worker = Process::None;
-        // The operator's word was for the resource, whatever script starts it by now.
+        // A forced start applies to the resource, even if another script starts it now.
         self.next.force |= ended_as_told && is_forced && self.told == Role::Primary && self.role == Role::Primary;
         if ended_as_told && self.ends.left_running.is_some() {
             if matches!(exit, WorkerExit::Farewell(_)) {
-                // It has said itself that the resource may still run.
+                // The worker itself reported that the resource may still be running.
                 (self.ends.gave_up_over, self.ends.last_workers) = (failures, 0);
                 self.worker = Process::Pausing(cx.now + self.pause_before_next_stop());
             } else {
@@ -94,7 +99,7 @@ impl Supervisor {
         }
         if ended_as_told {
             if self.role == Role::Secondary {
-                // What was heard while the role changed speaks of the change.
+                // Complaints received during the role change were caused by that change.
                 self.complaints.clear();
             }
             self.start_worker(cx);
@@ -104,7 +109,8 @@ impl Supervisor {
         self.on_unasked_end(cx, exit, failures, (may_run, wanted));
     }
 
-    /// The guardian has ended by itself. `may_run`: it could not stop the resource; `wanted`: a node has asked for it.
+    /// Handles a worker that exited without being asked to. `may_run`: it could not stop the resource. `wanted`: a peer
+    /// has requested the resource.
     fn on_unasked_end(
         &mut self,
         cx: &mut Context<'_>,
@@ -124,7 +130,8 @@ impl Supervisor {
                 if let Some(mut switchover) = self.switchover.take() {
                     cx.out.push(switchover.not_stopped(cx.now, self.peers.me(), &to, stop));
                 }
-                // The votes are still bound to this node, which would be the first to have them. That is right only where the script can go on with it.
+                // The votes are still bound to this node, so it would win them first. Hold off if the script could not
+                // even be started.
                 if stop.is_some_and(|stop| stop.outcome.is_unasked()) {
                     self.hold_off_until = Some(cx.now + self.settings.complaint_interval);
                 }
@@ -141,7 +148,7 @@ impl Supervisor {
                 self.gave_away = true;
             }
             WorkerExit::NotStarted(why) => {
-                // It is tried every second.
+                // The start is retried every second, so log each reason only once.
                 if self.ends.not_started.as_ref() != Some(&why) {
                     self.ends.not_started = Some(why.clone());
                     self.event(cx, Event::WorkerNotStarted { why });
@@ -160,7 +167,7 @@ impl Supervisor {
             }
             WorkerExit::Code(code) => {
                 let how = alloc::format!("ended with code {code}");
-                // Failing must not make anybody primary.
+                // A failure must never make a node primary.
                 let back = if self.previous == Role::Primary { Role::Secondary } else { self.previous };
                 if back == self.role {
                     self.restart_worker(cx, how);
@@ -172,7 +179,8 @@ impl Supervisor {
         }
     }
 
-    /// Each round takes ten lines of the log, and a script may be broken for hours.
+    /// The delay before the next `stop` attempt. It grows because each attempt logs ten lines, and a script may be
+    /// broken for hours.
     fn pause_before_next_stop(&self) -> Duration {
         let first = self.settings.heartbeat_interval.max(RESTART_PAUSE);
         let doubled = 2_u32.saturating_pow(self.ends.stops_in_vain.saturating_sub(1));
@@ -189,13 +197,14 @@ impl Supervisor {
         assigned.into_iter().for_each(|reason| self.defer_primary(cx.now, reason));
     }
 
-    /// A guardian that dies may have left running what it had in hand. One that says farewell has stopped it, or says that it could not: in
-    /// a role in which no other guardian would find that, it is tried again.
+    /// Records whether the exited worker may have left the resource running. A worker that died may have. A worker that
+    /// exited in order has stopped the resource or reports that it could not. In that case `stop` is retried if no
+    /// later worker would detect the resource.
     fn note_what_is_left(&mut self, exit: &WorkerExit) {
         let is = |state| self.latest.state() == Some(state);
         let (is_stopped, stop_failed) = (is(State::Stopped), is(State::Failed));
         let has_found = is(State::Run) || is(State::Stopping);
-        // The script of a resource that has left the file may be gone with it: to try again would have no end.
+        // The script of a removed resource may have been deleted too, and retries would then never end.
         let is_gone =
             self.latest.tenure.iter().flat_map(|tenure| tenure.failures()).any(|failure| failure.outcome.is_unasked());
         let nobody_follows = if self.leaving { !self.comes_back && !is_gone } else { self.role_runs_nothing() };
@@ -215,14 +224,14 @@ impl Supervisor {
                 self.ends.stops_in_vain = if is_left { self.ends.stops_in_vain.saturating_add(1) } else { 0 };
             }
             WorkerExit::NotStarted(_) => self.told = self.told_before,
-            // It is paused, and a daemon will find it.
+            // The resource is paused, and the next daemon will find it.
             WorkerExit::Code(_) | WorkerExit::Signal(_) | WorkerExit::Unseen
                 if self.leaving && self.is_paused() && self.runs_for_ever() => {}
             WorkerExit::Code(_) | WorkerExit::Signal(_) | WorkerExit::Unseen if had_it_in_hand => {
                 self.ends.left_running = Some(self.latest.runs.clone());
-                // No votes are kept for what a primary was to stop: a pause that has come since changes nothing about that.
+                // No votes are pinned for a resource that a primary had to stop, even if a pause has begun since.
                 self.ends.must_stop |= self.told == Role::Primary && self.role != Role::Primary;
-                // It may have been the only one to know of a lease from before the start of this daemon.
+                // The dead worker may have been the only process that knew of a lease from before this daemon started.
                 self.ends.must_stop |=
                     has_found && self.lease_until.is_none() && !self.is_paused() && !self.runs_by_force();
             }
@@ -232,7 +241,7 @@ impl Supervisor {
 
     fn restart_worker(&mut self, cx: &mut Context<'_>, how: String) {
         self.event(cx, Event::WorkerDied { how, then: WorkerNext::Restart });
-        // A lease does not wait for a guardian that had lived for a while.
+        // In lease mode, a worker that ran for a while is replaced without delay.
         let lived = cx.now.since(self.latest.began);
         let holds = self.lease_until.is_some_and(|until| cx.now < until);
         self.ends.at_once = if lived < RESTART_PAUSE && !holds { self.ends.at_once.saturating_add(1) } else { 0 };
@@ -242,10 +251,11 @@ impl Supervisor {
             true => RESTART_PAUSE.min(self.settings.heartbeat_interval / RESTARTS_PER_HEARTBEAT) * doubled,
             false => Duration::ZERO,
         };
-        // Nobody else stops what may run here, and another node may run it already.
+        // Keep the delay short: nothing else stops the resource here, and another node may already be running it.
         let may_run = self.told == Role::Primary || self.ends.must_stop;
         let pause = pause.min(if may_run { RESTART_PAUSE } else { LONGEST_RESTART_PAUSE });
-        // The voters wait for one `stop` from the end of the lease, and for no pause. Only guardians that end again and again after that get one.
+        // After the lease ends, the voters wait for one `stop` and allow for no delay. Only workers that keep dying
+        // after that are delayed.
         let due = self.lease_until.filter(|_| may_run && self.ends.at_once <= 1).unwrap_or(FOR_EVER);
         self.worker = Process::Pausing((cx.now + pause).min(due.max(cx.now)));
     }

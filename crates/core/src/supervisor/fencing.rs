@@ -1,4 +1,5 @@
-//! What the supervisor does about nodes that are missed ([`fence`](crate::fence)): it has the script called, and tells of what comes of it.
+//! Connects the supervisor to the fencing decisions in [`fence`](crate::fence): requests runs of the fence script, and
+//! logs and applies their results.
 
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
@@ -21,17 +22,18 @@ impl Supervisor {
         self.peers.fence.deadline(&self.settings).filter(|_| !self.is_legacy() && self.peers.voter().is_some())
     }
 
-    /// How soon the other one of two hosts could have this one turned off, if its daemon fell silent now.
+    /// With two nodes: how soon the peer could fence this host if this daemon fell silent now.
     pub fn fenced_after(&self) -> Option<Duration> {
         crate::timing::fenced_after(&self.settings, self.role).filter(|_| !self.is_paused() && !self.is_legacy())
     }
 
-    /// This node takes over as soon as it can, or has.
+    /// Whether this node may fence. It must be primary, or ready to take over as soon as it can.
     fn may_fence(&self, now: Instant) -> bool {
         let is_free = !self.leaving && !self.is_paused() && self.settings.fence.is_some();
-        // Of two nodes the other one may have nobody who speaks to this daemon. Its answers to a routine are not noted.
+        // With two nodes, the peer may not contact this daemon by itself, and its replies are not recorded in steady
+        // mode.
         let is_deaf = self.latest.calm.is_some() && is_fenced_pair(&self.settings);
-        // It may have said that it has a third node in its file, and then does not go on alone.
+        // This node may have announced a third node in its configuration, and then must not continue alone.
         let is_outgrown = self.voters_in_force().is_some_and(|now| outgrows_pair(now.len(), self.settings.nodes.len()));
         is_free
             && !is_outgrown
@@ -44,8 +46,8 @@ impl Supervisor {
             }
     }
 
-    /// The other one of two nodes, when it has not been heard to count the same two. It could come back and win with a third one, or alone. So its vote
-    /// does not count as given when it is off, and to turn it off would gain nothing.
+    /// With two nodes: the peer, if it has not confirmed the same two voters. It could return and win with a third
+    /// node, or alone. Its vote is therefore not assumed while it is off, and fencing it would gain nothing.
     fn unsure_partner(&self) -> Option<&str> {
         let voters = self.voters_in_force().filter(|voters| is_pair(voters.len()))?;
         voters
@@ -53,17 +55,18 @@ impl Supervisor {
             .find(|node| *node != self.peers.me() && self.next.counts.agrees(node, voters.digest()) != Some(true))
     }
 
-    /// Two nodes are in force here, and the other one counts the same two. Only then does the fence script stand for its vote.
+    /// Whether two voters are active here and the peer has confirmed the same two. Only then does fencing replace the
+    /// peer's vote.
     fn is_agreed_pair(&self) -> bool {
         self.voters_in_force().is_some_and(|voters| is_pair(voters.len())) && self.unsure_partner().is_none()
     }
 
-    /// The other one of two nodes, while it is off and this one does without its vote.
+    /// With two nodes: the peer, while it is off and this node assumes its vote.
     pub(crate) fn partner_off(&self) -> Option<&str> {
         self.peers.fence.off().filter(|_| self.peers.fence.turned_off().is_none() || self.is_agreed_pair())
     }
 
-    /// Why the other one of two nodes would not be turned off for its silence.
+    /// With two nodes: why the peer would not be fenced if it fell silent.
     pub(super) fn why_not_fence_partner(&self) -> Option<String> {
         if let Some(node) = self.peers.fence.unknown() {
             return Some(alloc::format!("{node} was not heard since hastmon was started here, and may run it"));
@@ -78,7 +81,7 @@ impl Supervisor {
         Some(alloc::format!("{node} has not answered yet that it counts the same two nodes, so it is not turned off"))
     }
 
-    /// How many others would take over before this one.
+    /// How many other nodes would take over before this one.
     fn rank(&self, now: Instant) -> u32 {
         let ours = (self.settings.priority, self.peers.me());
         let words = self.peers.words(now, &self.settings);
@@ -86,7 +89,8 @@ impl Supervisor {
         u32::try_from(better.count()).unwrap_or(u32::MAX)
     }
 
-    /// Which of two nodes holds the lease, as the other one counts it, too. A host that is back after it was turned off finds its own vote on disk.
+    /// Which of two nodes holds the lease, determined so that the peer gets the same result. A host that returns after
+    /// being fenced finds an outdated vote for itself on disk.
     fn holder_of_two(&self, now: Instant) -> Option<&str> {
         match self.peers.outdated_own_vote(now) {
             Some(_) => self.settings.nodes.iter().map(String::as_str).find(|node| *node != self.peers.me()),
@@ -132,7 +136,7 @@ impl Supervisor {
         }
     }
 
-    /// Whoever is missed is looked for, and fenced when it is time.
+    /// Checks for silent nodes and fences them when that is due.
     pub(crate) fn mind_fence(&mut self, cx: &mut Context<'_>) {
         if self.is_legacy() {
             return;
@@ -142,7 +146,7 @@ impl Supervisor {
         if let Some(lease) = members.filter(|_| is_fenced_pair(&self.settings)) {
             self.peers.fence.note_refusal(cx.now, |node| lease.is_refused_by(&self.settings, node));
         }
-        // Many resources end in turn. One that waits for its turn must not turn off the host that stays.
+        // Many resources shut down one after another. One that is still waiting must not fence the host that stays up.
         let wants = !cx.common.stopping && self.may_fence(cx.now);
         let rank = if wants { self.rank(cx.now) } else { 0 };
         let is_holder = self.role == Role::Primary && self.lease_until.is_some();
@@ -178,7 +182,7 @@ impl Supervisor {
         self.in_role(cx, |tenure| tenure.on_fenced(node, epoch, is_one_of_two));
     }
 
-    /// A node is off, for certain.
+    /// Handles a node that is confirmed to be off.
     fn on_off(&mut self, cx: &mut Context<'_>, node: String, epoch: u64) {
         self.event(cx, Event::Fenced { node: node.clone() });
         self.peers.free_fenced(cx, &self.settings, &node, epoch);
@@ -186,7 +190,7 @@ impl Supervisor {
         self.on_freed(cx, Freed::Fenced(node), false);
     }
 
-    /// The fence script is called now, or is not, because this host is the one that is cut off.
+    /// Handles the check before fencing. The script runs now, unless `cut_off` says why this host itself is cut off.
     pub(crate) fn on_fence_looked(&mut self, cx: &mut Context<'_>, node: String, cut_off: Option<String>) {
         let fence = &mut self.peers.fence;
         fence.cut_off.clone_from(&cut_off);
@@ -206,7 +210,7 @@ impl Supervisor {
         }
     }
 
-    /// The fence script has ended.
+    /// Handles the exit of the fence script.
     pub(crate) fn on_fence_exited(&mut self, cx: &mut Context<'_>, node: String, exit: Exit, output: Vec<String>) {
         let (called, had_failed) = (self.peers.fence.called(&node), self.peers.fence.fails().is_some());
         let Some(epoch) = self.peers.fence.on_exit(cx.now, &node, exit == Exit::Code(0)) else {

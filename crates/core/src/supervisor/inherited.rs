@@ -1,5 +1,5 @@
-//! A lease goes on by the same votes under the next daemon or tenure, and when two nodes are to become three. Decides when the nodes of the file take their
-//! place: as soon as the voter of this node may go by them.
+//! Continues a lease with the same voters under the next daemon or role machine, and while two nodes become three. The
+//! configured voter set takes over as soon as this node's voter may use it.
 
 use alloc::string::ToString;
 
@@ -15,7 +15,7 @@ use crate::time::Instant;
 use crate::types::Role;
 
 impl Supervisor {
-    /// The daemon is about to make way for the next one.
+    /// Extends the lease because the daemon is about to be replaced.
     pub(crate) fn bridge(&mut self, cx: &mut Context<'_>) {
         if self.holds_lease(cx.now) && (self.settings.lease < RESTART_TIME || self.renew_now(cx).is_none()) {
             self.put_off(cx, RESTART_GRACE);
@@ -23,16 +23,16 @@ impl Supervisor {
         }
     }
 
-    /// Whether the lease has been renewed for that, which was asked for then.
+    /// Whether the lease extension for a restart, requested at `since`, has been granted or is not needed.
     pub(crate) fn is_bridged(&self, since: Instant) -> bool {
         let needed = since + self.settings.lease.max(RESTART_TIME);
         !self.holds_lease(since) || self.lease_until.is_none_or(|until| until >= needed)
     }
 
-    /// Goes on with the votes that the waiting primary counts.
+    /// Continues with the voters that the waiting primary worker's lease is based on.
     pub(super) fn count_as_before(&mut self, now: Instant, counts: &Heritage) {
         let before = Voters::new(counts.voters.iter().cloned());
-        // A longer way is gone step by step, for which no vote may be bound.
+        // A change of more than one node is made step by step, and only while no vote is bound.
         let is_one_step = !before.is_empty() && before.difference(&Voters::of(&self.settings)).len() == 1;
         self.next.voters = is_one_step.then_some(before);
         self.next.stood_for = counts.unasked.as_ref().map(|other| other.node().to_string());
@@ -43,7 +43,8 @@ impl Supervisor {
         }
     }
 
-    /// For a tenure that takes the place of one with the lease in the midst of a change of the nodes: the others may not have the new file yet.
+    /// The voter set for a role machine that replaces the lease holder's during a membership change. The peers may not
+    /// have the new configuration yet.
     pub(super) fn voters_of_lease(&self, now: Instant) -> Option<Voters> {
         let holds = self.role == Role::Primary && self.lease_until.is_some_and(|until| now < until);
         let is_changing =
@@ -52,14 +53,14 @@ impl Supervisor {
         before.map(|voter| voter.voters().clone())
     }
 
-    /// After a reload: a primary does not tell of a third node before the other one of two has it in its file.
+    /// After a reload, keeps a primary from announcing a third node until its peer has that node in its configuration.
     pub(super) fn go_on_as_one_of_two(&mut self) {
         if self.role == Role::Primary && is_pair(self.settings.nodes.len()) && self.peers.waits_for_the_other() {
             self.next.voters = self.voters_in_force().cloned();
         }
     }
 
-    /// The tenure hears of the nodes of the file as soon as the voter of this node may go by them.
+    /// Passes the configured voter set to the role machine as soon as this node's voter may use it.
     pub(super) fn mind_voters_of_before(&mut self, cx: &mut Context<'_>) {
         let Some(voter) = self.peers.voter().filter(|_| self.tenure().is_some()) else { return };
         if self.next.voters.take_if(|before| voter.unproven().is_none() || voter.voters() != before).is_some() {

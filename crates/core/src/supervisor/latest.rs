@@ -1,4 +1,5 @@
-//! The guardian that was started last, with its tenure: made anew with each, so that nothing of the one before is left over.
+//! The state of the most recently started worker and its role machine. It is recreated for each worker, so nothing of
+//! the previous one remains.
 
 use alloc::boxed::Box;
 
@@ -13,25 +14,26 @@ use crate::types::State;
 pub(super) struct Latest {
     pub(super) began: Instant,
     pub(super) runs: Started,
-    /// It was started to be primary.
+    /// The worker was started for the primary role.
     pub(super) acts_as_primary: bool,
-    /// It has a process. Until then it waits for others of this node to begin.
+    /// The worker has a process. Until then it waits for other workers of this node to start.
     pub(super) is_started: bool,
-    /// It is being heard out: it is killed unless a word of it is on its way.
+    /// The worker is suspected of hanging. It is killed unless its pending messages show otherwise.
     pub(super) is_doubted: bool,
-    /// It is being killed: it takes a while to be gone.
+    /// The worker has been killed, but may take a while to exit.
     pub(super) is_killed: bool,
-    /// Its silence does not count before then.
+    /// The worker's silence does not count before this time.
     pub(super) excused_until: Instant,
-    /// It is not replaced before then.
+    /// The worker is not replaced before this time.
     pub(super) spared_until: Instant,
-    /// The hardware resets the host unless it passes on each renewal.
+    /// The hardware watchdog resets the host unless the worker passes on each renewal.
     pub(super) must_promise: bool,
     pub(super) told_stuck: bool,
-    /// Watchdog: the silence of primaries, and the complaints of it.
+    /// Witness only: the primary's silence and the complaints about it.
     pub(super) watch: Watch,
     pub(super) tenure: Option<Box<Tenure>>,
-    /// Counts its calm heartbeats, from another number for each resource: those that have begun together are not looked at together.
+    /// Counts steady heartbeats. Each resource starts at a different number, so that resources started together are not
+    /// checked together.
     pub(super) calm_beat: Option<u32>,
     pub(super) calm: Option<Box<Calm>>,
 }
@@ -41,7 +43,7 @@ impl Latest {
         Self { began: now, runs, acts_as_primary, ..Self::default() }
     }
 
-    /// Once it has begun.
+    /// The role machine, once it has started.
     pub(super) fn tenure(&self) -> Option<&Tenure> {
         self.tenure.as_deref().filter(|tenure| tenure.has_begun)
     }
@@ -54,7 +56,7 @@ impl Latest {
         self.tenure()?.members()
     }
 
-    /// The node has so many resources that it may be late for their sake.
+    /// Whether the node has so many resources that this worker may be late because of them.
     pub(super) fn is_one_of_many(&self) -> bool {
         self.tenure.as_ref().is_some_and(|tenure| tenure.base.spacing.is_one_of_many())
     }

@@ -1,4 +1,4 @@
-//! The daemon's side of one resource with the lease.
+//! Tests of the supervisor of one resource in lease mode.
 
 use super::*;
 use crate::hooks::Hook;
@@ -59,7 +59,7 @@ fn complaints_alone_make_nobody_stand_and_are_told() {
     assert!(bench.told().iter().any(|event| matches!(event, Event::ComplaintHeard { count: 9, .. })));
 }
 
-/// The word of the watchdog is quicker than that of the primary, which may not arrive.
+/// The witness's report may arrive before the primary's own release, which may be lost.
 #[test]
 fn a_watchdog_that_tells_of_a_release_before_the_primary_is_gone_is_not_forgotten() {
     for (later, stands) in [(ms(1), true), (ms(1_100), false)] {
@@ -84,7 +84,7 @@ fn a_lease_that_was_given_back_need_not_be_waited_for() {
     bench.take();
     complain(&mut bench, c, true);
     assert_eq!(bench.stands_for(), Some(1));
-    // Its last holder says so itself.
+    // The last holder sends the release itself.
     let mut bench = of(Role::Secondary, "", "");
     let b = bench.peer("b", Role::Primary, 100, State::Run);
     bench.on("b c", |other| other.is_bound_to("b"));
@@ -93,7 +93,7 @@ fn a_lease_that_was_given_back_need_not_be_waited_for() {
     bench.said(b, &release("b", Some("a")));
     assert_eq!((bench.calls(Hook::Disconnect), bench.stands_for()), (1, Some(2)));
     assert!(bench.has_said(&Said::GivenBack { node: "b".to_string(), epoch: 1 }), "to those who have not heard of it");
-    // For another one.
+    // The release names another node as successor.
     let mut bench = of(Role::Secondary, "", "");
     let b = bench.peer("b", Role::Primary, 100, State::Run);
     bench.on("b c", |other| other.is_bound_to("b"));
@@ -102,7 +102,7 @@ fn a_lease_that_was_given_back_need_not_be_waited_for() {
     assert_eq!((bench.calls(Hook::Disconnect), bench.stands()), (1, false));
 }
 
-/// The worker that stands has rested, and heard nothing of the epoch since.
+/// The campaigning role machine was idle, and has not heard of the current epoch.
 #[test]
 fn who_stands_is_told_what_this_node_has_voted_for() {
     let mut bench = of(Role::Secondary, "", "");
@@ -152,7 +152,7 @@ fn a_secondary_that_hears_a_primary_again_gives_back_what_it_has_won() {
     assert_eq!(bench.released().map(|release| release.epoch), bench.stands_for());
 }
 
-/// It is paused while its script still takes note of a complaint.
+/// The resource is paused while its script is still handling a complaint.
 #[test]
 fn a_lease_that_was_won_and_given_back_is_not_handed_to_the_next_worker() {
     let mut bench = of(Role::Secondary, "", "").hanging(Hook::Complain);
@@ -172,14 +172,14 @@ fn force_is_told_and_reaches_the_worker_in_every_role() {
     for role in Role::ALL {
         let mut bench = forced(role);
         assert!(bench.told().contains(&Event::Forced) && bench.runs() && bench.detail().is_forced, "{role}");
-        // The word of the operator was for that one.
+        // The forced start applied only to the worker that died.
         bench.worker_exits(WorkerExit::Signal(11));
         bench.wait(s(2));
         assert!(!bench.runs() && !bench.detail().is_forced, "{role}");
     }
 }
 
-/// It had this role, and reaches nobody.
+/// A node in `role` that reaches no peer and is then forced to be primary.
 fn forced(role: Role) -> DaemonBench {
     let mut bench = DaemonBench::with_lease("", "").without("b c").in_role(role);
     let resources = Vec::from([RESOURCE.to_string()]);
@@ -198,7 +198,7 @@ fn the_word_of_an_operator_holds_when_a_reload_brings_another_script() {
     assert!(bench.runs() && bench.detail().is_forced);
 }
 
-/// One of many has more patience with a node that does not answer.
+/// With many resources, the timeout for an unresponsive peer is longer.
 #[test]
 fn a_worker_that_runs_hears_that_a_reload_makes_it_one_of_many_and_of_few_again() {
     let few = lease_config(&["b", "c"], "", "");
@@ -229,7 +229,7 @@ fn a_node_that_the_file_makes_a_witness_is_one_and_so_the_other_way_round() {
     };
     assert_eq!(roles(None, "secondary", "watchdog"), Role::Watchdog);
     assert_eq!(roles(None, "watchdog", "secondary"), Role::Secondary);
-    // What an operator has said since stands, and so does what runs.
+    // A role that an operator has set since is kept, and so is a running primary.
     assert_eq!(roles(Some(Role::Init), "secondary", "watchdog"), Role::Init);
     assert_eq!(roles(Some(Role::Primary), "secondary", "watchdog"), Role::Primary);
     assert_eq!(roles(None, "secondary", "primary"), Role::Secondary);

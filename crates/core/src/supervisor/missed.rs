@@ -1,4 +1,5 @@
-//! Nodes that a primary has missed for long. What runs goes on without them, so nobody may notice before the next one fails. Decides when that is told.
+//! Alerts about nodes that a primary has not reached for a long time. The resource keeps running without them, so their
+//! loss could go unnoticed until the next node fails.
 
 use alloc::collections::BTreeMap;
 use alloc::string::String;
@@ -10,10 +11,10 @@ use crate::lease::Voters;
 use crate::time::{Duration, Instant};
 use crate::types::Role;
 
-/// A host that is started anew, or gets an update, is back before that.
+/// How long a node must be missing before the alert. A host that reboots or is updated returns sooner.
 const LONG: Duration = Duration::from_secs(10 * 60);
 
-/// Since when each is missed; `None`: that has been told.
+/// For each missing node, since when it has been missing; `None` once the alert has been logged.
 #[derive(Debug, Default)]
 pub(super) struct Missed(BTreeMap<String, Option<Instant>>);
 
@@ -24,9 +25,9 @@ impl Missed {
 }
 
 impl Supervisor {
-    /// Notes who is not reached.
+    /// Updates the set of unreachable nodes.
     pub(super) fn note_missed(&mut self, now: Instant) {
-        // In a pause nodes are stopped on purpose.
+        // During a pause, nodes are stopped on purpose.
         let minds = self.role == Role::Primary && !self.is_paused() && !self.leaving;
         let members = self.latest.members().filter(|_| minds);
         let missing: Vec<_> = members.into_iter().flat_map(|members| members.unreached(&self.settings)).collect();
@@ -34,7 +35,7 @@ impl Supervisor {
         missing.iter().for_each(|(node, _)| _ = self.missed.0.entry(node.clone()).or_insert(Some(now)));
     }
 
-    /// Once of each, until it is back.
+    /// Logs the alert once for each node, until that node returns.
     pub(super) fn tell_missed(&mut self, cx: &mut Context<'_>) {
         let is_long = |since: &&mut Option<Instant>| since.is_some_and(|since| cx.now >= since + LONG);
         let due = self.missed.0.iter_mut().filter(|(_, since)| is_long(since));

@@ -1,4 +1,5 @@
-//! What the next tenure is told of the lease: what was won or ordered for it, and what the tenures before it have heard. Decides nothing.
+//! The lease state that is passed to the next role machine: what was won or ordered for it, and what earlier role
+//! machines learned. Makes no decisions.
 
 use super::parts::network::ClientNetwork;
 use alloc::string::String;
@@ -13,13 +14,13 @@ use crate::types::State;
 
 #[derive(Debug, Default)]
 pub(super) struct Next {
-    /// A lease that was won for it.
+    /// A lease that was won for the next role machine.
     pub(super) grant: Option<Grant>,
-    /// Its guardian is there already, and is doing this.
+    /// Set if the worker already exists: its activity and the state of the resource.
     pub(super) adopted: Option<(Is, State)>,
-    /// The end of the lease that was held last, as the voters were promised.
+    /// The stop budget of the most recently held lease, as promised to the voters.
     pub(super) promised: Option<Budget>,
-    /// This node has had the lease since it is primary.
+    /// This node has held the lease since it became primary.
     pub(super) has_held: bool,
     /// The parts have been checked at least once.
     pub(super) has_checked_parts: bool,
@@ -27,27 +28,28 @@ pub(super) struct Next {
     pub(super) network: ClientNetwork,
     /// This node was eligible when it won that lease.
     pub(super) has_passed_test: bool,
-    /// An operator answers for it.
+    /// An operator has forced the start.
     pub(super) force: bool,
-    /// A node whose vote the primary has had though it is away.
+    /// An absent node whose vote the primary has assumed.
     pub(super) stood_for: Option<String>,
-    /// The voters by which the primary holds its lease, while those of the file may not come into force (`inherited.rs`).
+    /// The voter set on which the primary's lease rests while the configured set may not be activated
+    /// (`lease_resume.rs`).
     pub(super) voters: Option<Voters>,
-    /// The highest epoch that the tenures have heard of.
+    /// The highest epoch that any role machine has heard of.
     pub(super) highest: u64,
-    /// Which voters the other nodes count.
+    /// The voter sets that the peers use.
     pub(super) counts: Counts,
 }
 
 impl Next {
-    /// Another node asks for the vote of this one. `told`: the voters of its file.
+    /// Handles a peer's request for this node's vote. `told` is the digest of the peer's configured voter set.
     pub(super) fn on_ask(&mut self, settings: &Resource, ask: &Ask, told: u64) {
         if is_pair(settings.nodes.len()) && ask.carried == Some(true) {
             self.counts.on_renewal(&ask.node, ask.voters, told);
         }
     }
 
-    /// After a turn of the tenure. `goes_on`: that is not being ended.
+    /// Updates the state after a step of the role machine. `goes_on` is `false` if that machine is shutting down.
     pub(super) fn note(&mut self, settings: &Resource, members: &Members, goes_on: bool) {
         let permit = members.permit();
         self.highest = self.highest.max(members.highest());

@@ -1,6 +1,6 @@
-//! The end of a primary, noticed by this node itself. With the lease nobody has to complain of it: a secondary stands when it has heard no primary
-//! for the silence limit and its own vote is free, or when the lease was given back. Whether a majority has free votes is known to its tenure,
-//! which asks for none before that (tenure/members/free.rs).
+//! Detects the loss of the primary. In lease mode no complaint is needed: a secondary campaigns when it has heard no
+//! primary for the silence limit and its own vote is free, or when the lease was released. The role machine requests
+//! votes only once a quorum appears to have free votes (`role/quorum/prevote.rs`).
 
 use alloc::string::String;
 
@@ -11,71 +11,74 @@ use crate::time::{Duration, Instant};
 use crate::timing;
 use crate::types::Role;
 
-/// Hosts that are started together, by hand or by their power, are up within this time.
+/// Hosts that are started together, by hand or when power returns, are all up within this time.
 const STARTS_WITHIN: Duration = Duration::from_secs(10);
-/// A better node has this part of a heartbeat to ask for votes.
+/// A preferred node gets a head start of a heartbeat divided by this value to request votes.
 const FIRST_PARTS: u32 = 8;
 
 #[derive(Debug, Default)]
 pub(super) struct Notice {
-    /// When a primary was heard last that holds the lease, or since when this node has been there to hear one.
+    /// When a primary that holds the lease was last heard, or when this node began to listen for one.
     since: Instant,
-    /// There was one since then.
+    /// A primary has been heard since this node began to listen.
     has_heard: bool,
     awaited: Option<Awaited>,
-    /// When the lease became free before its end, and why.
+    /// When and why the lease became free before it expired.
     freed: Option<(Instant, Freed)>,
-    /// An answer of a node that runs the resource counts from then on: an older one may be outdated by what was heard since.
+    /// Replies from a node that runs the resource count only from this time on. An older reply may be outdated by later
+    /// messages.
     answers_count_from: Instant,
-    /// When it was to take over, last: it is told so again at each heartbeat.
+    /// When a takeover was last requested. The request is repeated at each heartbeat.
     told: Option<Instant>,
-    /// It was told that this cannot be.
+    /// The event that this node cannot take over has been logged.
     told_helpless: bool,
-    /// When to look again.
+    /// The time of the next check.
     pub(super) look_at: Option<Instant>,
 }
 
-/// Another node waits for its turn to start the resource.
+/// Another node is waiting for a start slot to start the resource.
 #[derive(Clone, Copy, Debug)]
 struct Awaited {
     since: Instant,
-    /// When it had its turn.
+    /// When that node got its start slot.
     came: Option<Instant>,
 }
 
-/// Why nobody need wait for the end of the lease.
+/// Why there is no need to wait for the lease to expire.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Freed {
-    /// Its holder has given it back.
+    /// The holder has released the lease.
     Released,
-    /// Its holder is off.
+    /// The holder has been fenced.
     Fenced(String),
 }
 
 impl Notice {
-    /// From now on this node is there to hear a primary.
+    /// Resets the detector and starts listening for a primary.
     pub(super) fn begin(&mut self, now: Instant) {
         *self = Self { since: now, ..Self::default() };
     }
 
-    /// It has a tenure, who asks the others: until then it could not hear that one of them is about to start the resource.
+    /// Restarts the silence once a role machine polls the peers, unless a primary was heard. Before that, this node
+    /// could not learn that a peer is about to start the resource.
     pub(super) fn listen(&mut self, now: Instant) {
         if !self.has_heard {
             self.since = self.since.max(now);
         }
     }
 
-    /// A primary that holds the lease is heard.
+    /// Records that a primary that holds the lease was heard.
     pub(super) fn hear(&mut self, now: Instant) {
         *self = Self { since: now, has_heard: true, ..Self::default() };
     }
 
-    /// When a node has answered last that it is primary and runs the resource: among originals (`--legacy-peers`) it is heard in no other way.
+    /// Records when a peer last replied that it is primary and runs the resource. With `--legacy-peers`, a primary is
+    /// heard in no other way.
     pub(super) fn on_answer(&mut self, at: Option<Instant>) {
         at.filter(|at| *at > self.since && *at >= self.answers_count_from).into_iter().for_each(|at| self.hear(at));
     }
 
-    /// The lease is free from now on.
+    /// Records that the lease is free from `now` on.
     fn free(&mut self, now: Instant, heartbeat: Duration, why: Freed) {
         self.freed = Some((now, why));
         self.answers_count_from = now + heartbeat;
@@ -83,22 +86,22 @@ impl Notice {
 }
 
 impl Supervisor {
-    /// Whether it takes over by itself.
+    /// Whether this node is a secondary in lease mode that takes over automatically.
     pub(super) const fn notices(&self) -> bool {
         matches!(self.role, Role::Secondary) && !self.is_legacy() && self.takes_over()
     }
 
-    /// Whether a takeover needs no operator. Originals know no `auto_takeover`.
+    /// Whether a takeover needs no operator. Legacy nodes have no `auto_takeover`.
     pub(super) const fn takes_over(&self) -> bool {
         self.settings.auto_takeover || self.gave_away || self.is_legacy()
     }
 
-    /// When the silence will have been too long.
+    /// When the primary's silence reaches the limit.
     pub(super) fn silent_at(&self) -> Instant {
         self.notice.since + timing::silence_limit(&self.settings)
     }
 
-    /// Takes over when nobody else is primary.
+    /// Takes over if no other node is primary.
     pub(super) fn mind_silence(&mut self, cx: &mut Context<'_>) {
         self.notice.look_at = None;
 
@@ -107,7 +110,8 @@ impl Supervisor {
         }
         match self.why_stay_secondary(cx.now) {
             Some(StaysSecondary::HoldsOff(left)) => {
-                // Before that it may have become the last that could run it.
+                // Check earlier too: this node may become the last one that can run the resource before the hold-off
+                // ends.
                 let heartbeat = self.settings.heartbeat_interval;
                 self.notice.look_at = Some((cx.now + left).min(self.silent_at().max(cx.now + heartbeat)));
             }
@@ -125,18 +129,20 @@ impl Supervisor {
         }
     }
 
-    /// Whoever looks at this node alone must hear that nobody may run the resource.
+    /// Logs that no quorum is reachable. An operator who sees only this node must learn that the resource may be
+    /// running nowhere.
     fn tell_helpless(&mut self, cx: &mut Context<'_>) {
         let Some(lease) = self.members() else { return };
         let (in_reach, of) = (lease.in_reach(), lease.voters());
-        // For a heartbeat at least, so that one that was cut off for a moment says nothing. Of two nodes the other one is fenced first.
+        // Wait at least one heartbeat, so that a brief partition logs nothing. With two nodes and fencing, the peer is
+        // fenced first.
         let lasts = self.notice.has_heard && self.notice.told.is_some() && !is_fenced_pair(&self.settings);
         if lasts && in_reach <= of / 2 && !core::mem::replace(&mut self.notice.told_helpless, true) {
             self.event(cx, Event::CannotTakeOver { in_reach, of });
         }
     }
 
-    /// When it stands, if nothing is heard until then.
+    /// When this node campaigns if it hears nothing until then.
     fn stands_at(&mut self, cx: &mut Context<'_>) -> Instant {
         let now = cx.now;
         let heartbeat = self.settings.heartbeat_interval;
@@ -146,8 +152,8 @@ impl Supervisor {
         self.silent_at().max(self.turn_awaited_until(cx)).max(again).max(free).max(self.better_one_stands_at(now))
     }
 
-    /// Nodes that are started one after the other within some seconds: whoever comes first in the file, or by `priority`, has its time to stand first. After
-    /// the loss of a primary nobody waits for that.
+    /// When nodes start within a few seconds of each other, the preferred one (by `priority` or configuration order)
+    /// may campaign first. Returns the end of that wait. There is no such wait after the loss of a primary.
     fn better_one_stands_at(&self, now: Instant) -> Instant {
         if self.notice.has_heard {
             return now;
@@ -159,13 +165,14 @@ impl Supervisor {
         });
         let limit = timing::silence_limit(&self.settings) + self.settings.heartbeat_interval / FIRST_PARTS;
         let stands_at = better.map(|(_, word)| now - word.connected_for + limit).max();
-        // One whose connection breaks again and again has just come each time.
+        // Cap the wait: a node whose connection keeps breaking always looks newly started.
         stands_at.map_or(now, |at| at.min(self.silent_at() + STARTS_WITHIN))
     }
 
-    /// At a start of all nodes one may wait for its turn to start the resource: it minds it, and is left alone, but not for longer than a complaint
-    /// counts while it begins with nothing else. When its turn has come it has the time of another turn to be heard as primary. After the loss of a
-    /// primary whoever has its turn first takes over.
+    /// How long to wait for a peer that is queued for a start slot when all nodes start. The wait lasts at most
+    /// `complaint_interval` while the peer's queue does not move. Once the peer has its slot, it gets the time of one
+    /// more slot to be heard as primary. After the loss of a primary there is no wait: the first node to get a slot
+    /// takes over.
     fn turn_awaited_until(&mut self, cx: &mut Context<'_>) -> Instant {
         let is_awaited = self.members().is_some_and(|lease| lease.turn_awaited());
         let before = self.notice.awaited.or(is_awaited.then_some(Awaited { since: cx.now, came: None }));
@@ -184,7 +191,7 @@ impl Supervisor {
         moved + self.settings.complaint_interval
     }
 
-    /// A holder has given the lease back. `reserve`: for so long another node alone may have it.
+    /// Handles a release by the holder. `reserve` is how long the lease is reserved for another node.
     pub(super) fn on_lease_free(&mut self, cx: &mut Context<'_>, reserve: Option<Duration>) {
         match reserve {
             _ if !self.notices() => {}
@@ -196,11 +203,13 @@ impl Supervisor {
         }
     }
 
-    /// Whoever wants the lease need not wait for its end. `is_asked`: this node is to have it, and does not wait for its turn.
+    /// Handles a lease that became free before it expired. `is_asked` means that this node is meant to get it, and does
+    /// not wait for a start slot.
     pub(super) fn on_freed(&mut self, cx: &mut Context<'_>, why: Freed, is_asked: bool) {
         self.notice.free(cx.now, self.settings.heartbeat_interval, why);
         let waits = self.role == Role::Primary && !self.holds_lease(cx.now);
-        // A watchdog tells of a release, and not for whom it is. A round in vain would raise the epoch under that one.
+        // A witness reports a release without naming the successor. A failed round would raise the epoch and disturb
+        // the successor's election.
         let reserved = self.peers.voter().and_then(|voter| voter.reserved_for(cx.now));
         let is_for_another = reserved.is_some_and(|successor| successor != self.peers.me());
         let takes_over = self.role == Role::Secondary && (is_asked || (self.takes_over() && !is_for_another));
@@ -213,12 +222,12 @@ impl Supervisor {
         }
     }
 
-    /// Whether votes are free whatever was heard of them: the lease has just become free.
+    /// Whether the lease has just become free. The votes then count as free, whatever was last heard about them.
     pub(super) fn is_lease_free(&self, now: Instant) -> bool {
         self.notice.freed.as_ref().is_some_and(|(at, _)| now.since(*at) < self.settings.heartbeat_interval)
     }
 
-    /// Why it has won the lease.
+    /// Why this node won the lease.
     pub(super) fn why_won(&self, now: Instant) -> RoleReason {
         let complaints = self.complaints(now);
         match &self.notice.freed {

@@ -1,4 +1,5 @@
-//! Who takes over by itself, and who gives the lease to whom. Heartbeat 1 s, complaint_count 3, lease 3 s, stop 1 s; nodes a (here), b and c.
+//! Tests of automatic takeover and failback. Heartbeat 1 s, complaint_count 3, lease 3 s, stop 1 s; nodes a (this one),
+//! b and c.
 
 use super::*;
 use crate::daemon::Input;
@@ -16,7 +17,7 @@ use crate::wire::request::Request;
 use alloc::string::ToString;
 use alloc::vec::Vec;
 
-/// A primary `b` that renews its lease here.
+/// Connects a primary `b` that renews its lease with this node.
 fn holder(bench: &mut DaemonBench) -> ConnId {
     let b = bench.peer("b", Role::Primary, 100, State::Run);
     bench.beat(b, 2, State::Run, Some(DaemonBench::ask_of("b", Kind::Renew, 1)));
@@ -69,7 +70,7 @@ fn a_secondary_stands_when_no_primary_is_heard_and_its_own_vote_is_free() {
     let mut bench = of(Role::Secondary, "", "");
     bench.on("b c", |other| other.refuses = Some(crate::lease::Refusal::NotRecorded));
     holder(&mut bench);
-    // (3 s + 1 s) x 1.01, by this clock.
+    // The vote stays bound for (3 s + 1 s) x 1.01 on this node's clock.
     bench.wait(ms(4_039));
     assert!(!bench.stands());
     bench.wait(ms(1));
@@ -118,7 +119,7 @@ fn a_lease_that_is_given_back_is_taken_at_once_and_one_for_another_node_when_tha
     }
 }
 
-/// On a node with a thousand resources that takes a minute.
+/// On a node with a thousand resources, a worker can take a minute to start.
 #[test]
 fn a_secondary_whose_worker_is_late_first_hears_what_the_others_say() {
     let mut bench = DaemonBench::with_lease("", "").late();
@@ -131,7 +132,7 @@ fn a_secondary_whose_worker_is_late_first_hears_what_the_others_say() {
     assert!(bench.stands());
 }
 
-/// At a start of all nodes; for as long as a complaint counts.
+/// This applies when all nodes start, and for at most `complaint_interval`.
 #[test]
 fn what_another_node_is_about_to_start_is_left_to_it_for_a_while() {
     let mut bench = of(Role::Secondary, "", "complaint_interval 20");
@@ -140,7 +141,7 @@ fn what_another_node_is_about_to_start_is_left_to_it_for_a_while() {
     assert!(!bench.stands());
     bench.wait(ms(1));
     assert!(bench.stands());
-    // Its turn has come: it is about to be primary.
+    // The peer has got its start slot and is about to become primary.
     let mut bench = of(Role::Secondary, "", "complaint_interval 20");
     bench.on("b", |b| b.awaits.push(RESOURCE));
     bench.wait(s(10));
@@ -150,7 +151,7 @@ fn what_another_node_is_about_to_start_is_left_to_it_for_a_while() {
     assert!(!bench.stands());
     bench.wait(ms(1));
     assert!(bench.stands());
-    // After the loss of a primary whoever has its turn first takes over.
+    // After the loss of a primary, the first node to get a start slot takes over.
     let mut bench = of(Role::Secondary, "", "complaint_interval 20");
     holder(&mut bench);
     bench.on("b", |b| b.awaits.push(RESOURCE));
@@ -197,7 +198,7 @@ fn nothing_is_handed_over_while_no_other_node_could_win_the_lease() {
         let is_asked = bench.successor().is_some();
         (is_asked, bench.reply_to(conn).map(|(reply, _)| alloc::format!("{reply:?}")).unwrap_or_default())
     };
-    // Its own vote is one of the two that are left.
+    // This node's own vote is one of the two that remain.
     bench.give(Input::Room(Err("no space left".to_string())));
     let (is_asked, why) = hands_over(&mut bench);
     assert!(!is_asked && why.contains("no other node would get the lease: 1 of 3 votes in reach, needs 2"), "{why}");
@@ -208,7 +209,7 @@ fn nothing_is_handed_over_while_no_other_node_could_win_the_lease() {
     assert!(hands_over(&mut bench).0);
 }
 
-/// It expects that a beat is enough. It may not be able to win, so it gets the lease once.
+/// An older version expects a heartbeat to be enough. It may be unable to win, so the lease is yielded only once.
 #[test]
 fn an_older_node_gets_the_lease_by_its_beat_once_until_it_has_held_it() {
     let older = |bench: &mut DaemonBench, state: State| {
@@ -263,14 +264,14 @@ fn a_node_that_has_lost_its_primary_and_cannot_take_over_says_so_once() {
     assert_eq!(told("b c", s(60)), 1);
     assert_eq!(told("b", s(60)), 0, "it takes over");
     assert_eq!(told("b c", ms(4_900)), 0, "it may be in reach again in a moment");
-    // At the start of a cluster nothing has been lost.
+    // When a cluster starts, no primary has been lost.
     let mut bench = of(Role::Secondary, "", "");
     bench.lose("b c", "no answer");
     bench.wait(s(60));
     assert!(!bench.told().iter().any(|event| matches!(event, Event::CannotTakeOver { .. })));
 }
 
-/// Among originals it beats to nobody of today, but it answers.
+/// A primary in legacy mode sends no heartbeats to current versions, but it replies to them.
 #[test]
 fn a_primary_that_is_heard_by_its_answers_alone_is_left_alone() {
     let mut bench = of(Role::Secondary, "", "");
@@ -287,7 +288,7 @@ fn a_primary_that_is_heard_by_its_answers_alone_is_left_alone() {
     assert!(!bench.stands());
     bench.wait(ms(1));
     assert!(bench.stands());
-    // An answer from before it gave the lease back comes late.
+    // A reply from before the release arrives late.
     let mut bench = of(Role::Secondary, "", "");
     bench.lose("c", "no answer");
     bench.on("b", |b| b.refuses = Some(crate::lease::Refusal::NotRecorded));

@@ -1,5 +1,6 @@
-//! A resource that nobody runs, as far as this node knows, and that nobody will run by itself: after a power cut a host may be back alone, or an operator
-//! is to take it over. Decides when that is told; the loss of a primary that leaves no majority is told at once (`notice.rs`).
+//! Alerts when, as far as this node knows, no node runs the resource and none will start it automatically. For example,
+//! a host may return alone after a power cut, or a takeover may need an operator. The loss of a primary that leaves no
+//! quorum is logged at once instead (`resource/failover/detect.rs`).
 
 use alloc::format;
 use alloc::string::{String, ToString as _};
@@ -11,16 +12,16 @@ use crate::event::Event;
 use crate::time::{Duration, Instant};
 use crate::types::{Role, State};
 
-/// Hosts that begin together are up by then.
+/// The alert delay without a quorum. Hosts that boot together are up by then.
 const LONG: Duration = Duration::from_secs(2 * 60);
-/// Where enough of them are there, nothing changes by itself any more: another node would have taken it over by then.
+/// The alert delay when a quorum is reachable. Any automatic takeover would have happened by then.
 const SHORT: Duration = Duration::from_secs(20);
 
 #[derive(Debug, Default)]
 pub(super) struct Nowhere {
-    /// Since when nobody runs it.
+    /// Since when no node has been running the resource.
     since: Option<Instant>,
-    /// When to look again; `None` when that has been told.
+    /// The time of the next check; `None` once the alert has been logged.
     look_at: Option<Instant>,
 }
 
@@ -31,12 +32,12 @@ impl Nowhere {
 }
 
 impl Supervisor {
-    /// Whether it has been told that nobody runs it.
+    /// Whether the alert that no node runs the resource has been logged.
     pub(crate) fn runs_nowhere(&self) -> bool {
         self.nowhere.since.is_some() && self.nowhere.look_at.is_none()
     }
 
-    /// Somebody runs it, or is at it, or it is to run nowhere.
+    /// Whether no alert is needed: a node runs the resource or is about to, or it is not meant to run.
     fn is_minded(&self, now: Instant) -> bool {
         if self.is_legacy() || self.leaving || self.is_paused() {
             return true;
@@ -45,7 +46,7 @@ impl Supervisor {
         match self.role {
             Role::Init => true,
             Role::Primary => state.is_some_and(|state| state != State::Stopped),
-            // Of a thousand the last ones begin late, and have heard of nobody until then.
+            // With a thousand resources, the last ones start late and have heard no node until then.
             Role::Watchdog => {
                 state.is_none_or(|state| state == State::Run)
                     || self.members().is_some_and(|lease| lease.turn_awaited())
@@ -62,14 +63,14 @@ impl Supervisor {
         now >= since + if has_majority { SHORT } else { LONG }
     }
 
-    /// Why nobody runs it; `None`: this node is about to.
+    /// Why no node runs the resource; `None` if this node is about to.
     fn why_nowhere(&self, now: Instant) -> Option<String> {
         let lease = self.members();
         match (self.role, standby(now, self)) {
             (Role::Secondary, Some(Standby::Takes(_)) | None) => None,
-            // Of a thousand that start together the last ones have theirs later than this.
+            // When a thousand resources start together, the last ones get their start slot after the alert delay.
             (Role::Primary, _) if self.waits_for_turn() => None,
-            // It has just taken over.
+            // This node has just taken over.
             (Role::Primary, _) if self.worker().is_some() && (!self.is_settled() || lease.is_none()) => None,
             (_, Some(standby)) => Some(format!("this node {}", standby.in_words())),
             (Role::Primary, None) => {
@@ -90,7 +91,7 @@ impl Supervisor {
         }
     }
 
-    /// Once, until somebody runs it.
+    /// Logs the alert once, until some node runs the resource again.
     pub(super) fn mind_nowhere(&mut self, cx: &mut Context<'_>) {
         if self.is_minded(cx.now) {
             self.nowhere = Nowhere::default();

@@ -1,4 +1,5 @@
-//! The turns of the [`Tenure`]: news reach it at once, and what follows from all of them goes to the guardian, the links and the voter of this node.
+//! Drives the [`Tenure`]: passes inputs to it at once, then routes the resulting actions to the worker, the peer links
+//! and the local voter.
 
 use alloc::boxed::Box;
 use alloc::string::ToString as _;
@@ -20,7 +21,7 @@ use crate::wire::peer::{Hello, PROTOCOLS};
 use crate::wire::{VERSION, tag};
 
 impl Supervisor {
-    /// Takes up a role, with a new guardian or with the one that waits.
+    /// Starts a role machine, with a new worker or with a waiting worker that it adopts.
     pub(super) fn begin_tenure(&mut self, cx: &mut Context<'_>, id: WorkerId, assignment: Assignment) {
         let charge = assignment.adopted.is_none().then(|| assignment.charge());
         let tenure = self.latest.tenure.insert(Tenure::new(cx.now, assignment));
@@ -33,7 +34,7 @@ impl Supervisor {
         });
     }
 
-    /// Changes the tenure, which ends its calm.
+    /// Applies `change` to the role machine. This ends steady mode.
     pub(crate) fn attend(&mut self, cx: &mut Context<'_>, change: impl FnOnce(&mut Tenure)) {
         self.wake(cx, None);
         if let Some(tenure) = self.latest.tenure.as_mut().and_then(|tenure| tenure.attend(cx.now)) {
@@ -41,20 +42,21 @@ impl Supervisor {
         }
     }
 
-    /// The same, unless it is being ended.
+    /// Like `attend`, but does nothing if the worker was asked to exit.
     pub(super) fn in_role(&mut self, cx: &mut Context<'_>, change: impl FnOnce(&mut Tenure)) {
         if self.running().is_some() {
             self.attend(cx, change);
         }
     }
 
-    /// The settings have changed, and the script has not.
+    /// Passes changed settings to the role machine. The script must be unchanged.
     pub(super) fn update_tenure(&mut self, cx: &mut Context<'_>) {
         let settings = self.settings_for_worker();
         self.in_role(cx, |tenure| tenure.reconfigure(settings));
     }
 
-    /// A guardian that was adopted goes by the file of today. One whose resource has left the file keeps what it has.
+    /// Sends the current configuration to an adopted worker. A worker whose resource was removed from the configuration
+    /// keeps its settings.
     pub(crate) fn update_adopted(&mut self) {
         self.latest
             .tenure
@@ -63,7 +65,7 @@ impl Supervisor {
             .for_each(|tenure| tenure.tell_settings());
     }
 
-    /// The guardian has spoken.
+    /// Handles a report from the worker.
     pub(crate) fn on_account(&mut self, cx: &mut Context<'_>, account: Account) {
         self.on_word(cx);
         if self.latest.tenure.as_mut().is_some_and(|tenure| !tenure.takes_receipt(cx.now, &account)) {
@@ -71,7 +73,7 @@ impl Supervisor {
         }
     }
 
-    /// News of a session that this node has opened.
+    /// Handles an event of a session that this node opened.
     pub(crate) fn on_session(&mut self, cx: &mut Context<'_>, session: SessionId, event: SessionEvent) {
         if let (Some(calm), Some(tenure)) = (&mut self.latest.calm, &mut self.latest.tenure) {
             if tenure.shrugs_off(session, &event) {
@@ -97,7 +99,7 @@ impl Supervisor {
         due.into_iter().chain(self.next.network.deadline()).min()
     }
 
-    /// Lets the tenure act on its news, or on the time.
+    /// Runs a step of the role machine if it has pending input or a deadline has passed.
     pub(super) fn mind_tenure(&mut self, cx: &mut Context<'_>) -> Option<()> {
         let id = self.worker().filter(|_| self.tenure_deadline().is_some_and(|at| cx.now >= at))?;
         self.wake(cx, None);
@@ -120,18 +122,19 @@ impl Supervisor {
         Some(())
     }
 
-    /// What has to outlive the tenure, of the lease and of the other nodes.
+    /// Copies the state of the lease and of the peers that must outlive the role machine.
     fn note_lease(&mut self, cx: &mut Context<'_>) {
-        // One that is being ended renews it until the resource is stopped.
+        // A role machine that is shutting down renews the lease until the resource has stopped.
         if let Some(members) =
             self.latest.members().filter(|_| self.role == Role::Primary || self.latest.acts_as_primary)
         {
-            // What is forced has no end at which its guardian would have to speak.
+            // A forced primary has no lease end at which its worker would have to report.
             let before = self.lease_until.filter(|until| *until != FOR_EVER);
             self.lease_until = members.lease_ends().or(before).filter(|_| !members.is_forced());
         }
         if self.latest.state() == Some(State::Stopped) && !self.latest.acts_as_primary {
-            // A guardian that dies gives nothing back. The next primary here would take that lease for its own, and give up because it is over.
+            // A worker that dies releases nothing. The next primary here would take that lease for its own, and give up
+            // because it has expired.
             self.lease_until = None;
         }
         let Some(members) = self.latest.members() else { return };
@@ -164,7 +167,7 @@ impl Supervisor {
         }
     }
 
-    /// Opens a session with another node.
+    /// Opens a session with a peer.
     fn call(&self, cx: &mut Context<'_>, id: WorkerId, session: SessionId, address: Address) {
         let Some(tenure) = &self.latest.tenure else { return };
         let settings = &tenure.base.resource;
@@ -188,7 +191,7 @@ impl Supervisor {
 
     pub(crate) fn link_times(&self) -> Times {
         let (settings, heartbeat) = (&self.settings, self.settings.heartbeat_interval);
-        // A node with many resources may be slow, and to call it lost would make it slower.
+        // A node with many resources may be slow, and declaring its link dead would slow it down further.
         let patience =
             if self.latest.is_one_of_many() { silence_limit(settings) } else { settings.timeout.max(heartbeat * 2) };
         Times { heartbeat, patience, timeout: settings.timeout }

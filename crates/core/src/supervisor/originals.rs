@@ -1,4 +1,5 @@
-//! The door to [`originals`](crate::originals): what follows for the role of this node from what they say. With the lease nothing here does anything.
+//! The adapter for [`originals`](crate::originals): applies the messages of legacy nodes to this node's role. Does
+//! nothing in lease mode.
 
 use alloc::string::ToString;
 
@@ -17,9 +18,10 @@ impl Supervisor {
         self.originals.is_some()
     }
 
-    /// A primary makes the first step of its handshake. A primary here yields to it, unless it has the better priority.
+    /// Handles the first handshake step of a remote primary. If this node is primary too, it yields unless it has the
+    /// better priority.
     pub(crate) fn on_handshake(&mut self, cx: &mut Context<'_>, call: Call, theirs: i32) {
-        // What runs here is still being stopped, and nobody will answer later.
+        // The resource is still being stopped here, and nothing would answer the request later.
         if self.leaving {
             return cx.refuse(call.conn, Refusal::Busy);
         }
@@ -36,7 +38,7 @@ impl Supervisor {
         }
     }
 
-    /// A primary makes the second step of its handshake.
+    /// Handles the second handshake step of a remote primary.
     pub(crate) fn on_token(&mut self, cx: &mut Context<'_>, call: &Call, resuid: u64) {
         let worker = self.running();
         let secondary = self.originals.as_mut().filter(|_| self.role == Role::Secondary);
@@ -48,15 +50,16 @@ impl Supervisor {
         }
     }
 
-    /// The role has changed: callers that waited for that get their answer.
+    /// Answers the handshakes that were waiting for a role change to finish.
     pub(super) fn answer_waiting(&mut self, cx: &mut Context<'_>) {
         let waiting = self.originals.as_deref_mut().map(Originals::take_waiting);
         waiting.into_iter().flatten().for_each(|(call, priority)| self.on_handshake(cx, call, priority));
     }
 
-    /// The connection from the primary is gone: this one, or any with the end of the guardian.
+    /// Handles the loss of the connection from the primary. `link` names the connection; `None` means any, because the
+    /// worker has exited.
     pub(super) fn on_primary_gone(&mut self, now: Instant, link: Option<SessionId>) {
-        // A primary may still run whose connection was ended here, with a guardian.
+        // If this node closed the connection together with a worker, the primary may still be running.
         let is_lost = link.is_some() && self.running().is_some();
         let Some(originals) = &mut self.originals else { return };
         if let Some((_, remote)) = originals.served.take_if(|(served, _)| link.is_none_or(|link| link == *served)) {
@@ -67,7 +70,7 @@ impl Supervisor {
         }
     }
 
-    /// Somebody on the network asks for the state.
+    /// Handles a state query from the network.
     pub(crate) fn on_polled(&mut self, cx: &mut Context<'_>) {
         if self.role == Role::Primary && self.is_legacy() {
             self.in_role(cx, Tenure::on_polled);

@@ -1,4 +1,4 @@
-//! What the other nodes say of one resource, and the vote of this node: protocol 1.
+//! Handles the peers' messages about one resource, and this node's vote (protocol 1).
 
 use alloc::string::{String, ToString};
 
@@ -18,7 +18,7 @@ use crate::types::{Role, State};
 use crate::wire::peer::{Hello, Said};
 
 impl Supervisor {
-    /// Whether that node may ask about this resource.
+    /// Checks whether `node` may open a session for this resource.
     pub(crate) fn may_greet(&self, node: &str) -> Result<(), String> {
         if self.leaving {
             return Err(self.why_leaving().to_string());
@@ -26,10 +26,10 @@ impl Supervisor {
         self.peers.may_call(&self.settings, node)
     }
 
-    /// What this node says of itself.
+    /// The status that this node reports to its peers.
     pub(super) fn here(&self) -> Here {
         let known = self.state();
-        // A primary that waits for this node must not start before it is known what runs here.
+        // A primary that waits for this node must not start until it is known whether the resource runs here.
         let unknown = if self.role == Role::Secondary { State::Stopping } else { State::Unknown };
         Here {
             role: self.role,
@@ -39,59 +39,62 @@ impl Supervisor {
         }
     }
 
-    /// Whether a vote could be written to disk.
+    /// Records whether a vote could be written to disk.
     pub(crate) fn set_room(&mut self, room: &Result<(), String>) {
         self.peers.set_room(room);
     }
 
-    /// Whether it can keep what it promises with its vote.
+    /// Whether this node can vote, which requires that it can keep the promise.
     pub fn gives_votes(&self) -> bool {
         self.is_legacy() || self.peers.no_votes().is_none()
     }
 
-    /// The nodes that have connected, and the vote of this node.
+    /// The sessions that peers opened, and this node's vote.
     pub(crate) const fn peers(&self) -> &Peers {
         &self.peers
     }
 
-    /// Why the nodes of this resource cannot change now; `None`: they can.
+    /// Why the voter set of this resource cannot change now; `None` if it can.
     pub(crate) fn why_not_change_nodes(&self, new: &Voters) -> Option<String> {
         self.peers.why_not_change(new, self.members())
     }
 
-    /// The epoch of the lease: of the one that is held here, or the highest that this node has voted for.
+    /// The epoch of the lease held here, or else the highest epoch that this node's voter knows.
     pub fn epoch(&self) -> Option<u64> {
         let held = self.members().and_then(|lease| lease.epoch());
         let known = self.peers.voter().map(Voter::highest).filter(|epoch| *epoch > 0);
         held.or(known).filter(|_| !self.is_legacy())
     }
 
-    /// The nodes whose votes count here, as soon as the record of the vote has been looked for. Those of the configuration may come into force later.
+    /// The active voter set, once the vote record has been looked up. The configured set may become active later.
     pub fn voters_in_force(&self) -> Option<&Voters> {
         self.peers.voter().map(Voter::voters)
     }
 
-    /// It votes when this other resource has ended here; `None`: as soon as it knows what it has promised.
+    /// Allows voting once the resource `old` has ended on this node. With `None`, voting starts as soon as the vote
+    /// record has been read.
     pub(crate) fn vote_after(&mut self, cx: &mut Context<'_>, old: Option<String>) {
         self.peers.vote_after(cx, &self.settings, old);
     }
 
-    /// What was promised for a resource that this one may be by a new name counts for this one.
+    /// Carries over the promise made for another resource, because this one may be the same resource under a new name.
     pub(crate) fn inherit_vote(&mut self, until: Option<Instant>) {
         self.peers.inherit_vote(until);
     }
 
     pub(crate) fn on_record_found(&mut self, cx: &mut Context<'_>, found: Result<Option<Record>, NotFound>) {
-        // This node voted for itself, and the vote was not kept: its daemon and its tenure may both have been killed while the resource ran.
+        // This node voted for itself without a pin. Its daemon and its worker may both have been killed while the
+        // resource ran.
         let may_run = |record: &Record| record.holder == self.peers.me() && !record.kept && !record.hold.is_zero();
-        // A primary that has waited for this daemon has told until when its lease runs, or that it runs by the word of an operator.
+        // A primary worker that waited for this daemon has reported the end of its lease, or that it was forced.
         let has_waited = matches!(self.since, Some((_, RoleReason::RunsOn)));
         let is_unknown = match self.role {
             Role::Secondary => true,
             Role::Primary => self.lease_until.is_none() && !has_waited,
             Role::Init | Role::Watchdog => false,
         };
-        // One that cannot be read may say the same. It is looked for again and again, and what is started after the first look is started on purpose.
+        // An unreadable record may contain such a vote too. Only the first read counts: reads are retried, and anything
+        // started after the first one was started on purpose.
         let may_run = found.as_ref().map_or(!self.peers.has_looked(), |record| record.as_ref().is_some_and(may_run));
         if is_unknown && may_run {
             self.ends.must_stop = true;
@@ -124,18 +127,18 @@ impl Supervisor {
         self.peers.close_all(cx);
     }
 
-    /// The node at the other end of a connection of this resource.
+    /// The peer at the other end of one of this resource's connections.
     pub(crate) fn node_of(&self, conn: ConnId) -> Option<&str> {
         self.peers.node(conn)
     }
 
-    /// A node that has connected says something.
+    /// Handles a message from a connected peer.
     pub(crate) fn on_said(&mut self, cx: &mut Context<'_>, conn: ConnId, said: Said) {
         if self.is_legacy()
             && self.role == Role::Primary
             && let Said::Beat { seq, ask: Some(ask), .. } = &said
         {
-            // Without the lease this node has voted for itself, so to speak.
+            // A primary in legacy mode has, in effect, voted for itself.
             let refused = NoVote::Bound { holder: self.peers.me().to_string(), left: self.settings.lease };
             let verdict = Verdict { round: ask.round, highest: 0, refused: Some(refused), kept: false };
             let here = self.here();
@@ -143,12 +146,12 @@ impl Supervisor {
             return;
         }
         if !self.peers.is_proven(conn) {
-            // It may be missed here, and is called back.
+            // This peer may be considered unreachable here, so connect back to it.
             self.on_news(cx, false);
         }
         let unfit = standby::unfit(cx.now, self);
         self.peers.set_unfit(unfit);
-        // Before the answer, which says what is known here.
+        // Apply the pause first, because the reply reports this node's pause state.
         if let Said::Beat { pause: Some(pause), .. } = &said {
             self.on_pause_heard(cx, pause.clone());
         }
@@ -157,7 +160,7 @@ impl Supervisor {
         }
         let here = self.here();
         let news = self.peers.on_said(cx, conn, &self.settings, said, here);
-        // It may have got the file of this node.
+        // The peer may now have the same configuration as this node.
         if let Some(lease) = self.latest.members() {
             self.peers.mind_voters(cx, &self.settings, lease);
         }
@@ -171,7 +174,7 @@ impl Supervisor {
             News::Released { to_us, reserve } => {
                 self.watch_release(cx);
                 if to_us {
-                    // Whatever its own starts came to: the operator of a switchover wants it here.
+                    // Ignore earlier failed starts: the operator's switchover asks for the resource to run here.
                     self.hold_off_until = None;
                 }
                 self.mind_primary(cx);
@@ -195,9 +198,9 @@ impl Supervisor {
         self.mind_switchover(cx);
     }
 
-    /// A primary beats.
+    /// Handles a heartbeat from a primary.
     pub(super) fn on_primary(&mut self, cx: &mut Context<'_>, conn: ConnId, node: &str, priority: i32, state: State) {
-        // One that waits for votes, in vain perhaps, must not keep this node from asking for them.
+        // A primary that is still waiting for votes, and may never get them, must not keep this node from campaigning.
         let holds = self.peers.has_heard(cx.now, &self.settings, conn);
         if holds {
             self.notice.hear(cx.now);
@@ -215,7 +218,7 @@ impl Supervisor {
         }
     }
 
-    /// This is the primary that this node stands by for.
+    /// Makes the peer on `conn` the primary that this node follows.
     fn serve(&mut self, cx: &mut Context<'_>, conn: ConnId) {
         self.primary = Some(conn);
         self.complaints.clear();
@@ -223,14 +226,15 @@ impl Supervisor {
         self.in_turn(cx, |tenure| tenure.served_by(primary));
     }
 
-    /// The tenure asks for the vote of this node.
+    /// Handles the role machine's request for this node's own vote.
     pub(crate) fn on_asked(&mut self, cx: &mut Context<'_>, id: WorkerId, ask: &Ask) {
         let here = self.here();
         self.peers.on_ask(cx, &self.settings, Asker::Worker(id), ask, here);
         self.pass_verdicts(cx);
     }
 
-    /// A verdict may have waited for the disk, and its tenure be over.
+    /// Passes the local voter's replies to the role machine. A reply may have waited for the disk, and its role machine
+    /// may be gone by now.
     fn pass_verdicts(&mut self, cx: &mut Context<'_>) {
         for (id, verdict) in core::mem::take(&mut self.peers.own_verdicts) {
             if self.worker() == Some(id) {
@@ -239,17 +243,18 @@ impl Supervisor {
         }
     }
 
-    /// The tenure gives the vote of this node back.
+    /// Handles the role machine's release of this node's own vote.
     pub(crate) fn on_release_here(&mut self, cx: &mut Context<'_>, release: &Release) {
         if release.was_held || self.runs_for_ever() {
             self.lease_until = None;
-            // It had won, and was told of another primary before it heard that its victory counts: the next tenure must win anew.
+            // The node won, but learned of another primary before the win took effect. The next role machine must win
+            // again.
             self.next.grant.take_if(|grant| grant.epoch <= release.epoch);
         }
         self.peers.on_release(cx, &self.settings, release);
     }
 
-    /// A connection of protocol 1 is gone.
+    /// Handles the loss of a protocol 1 connection.
     pub(crate) fn on_peer_gone(&mut self, cx: &mut Context<'_>, conn: ConnId, why: Option<String>) {
         self.peers.on_gone(cx, &self.settings, conn, why);
         self.mind_primary(cx);
@@ -263,13 +268,13 @@ impl Supervisor {
         self.mind_switchover(cx);
     }
 
-    /// Whether the primary that was connected still is.
+    /// Checks whether the current primary is still heard.
     pub(super) fn mind_primary(&mut self, cx: &mut Context<'_>) {
         let Some(conn) = self.primary else { return };
         if self.peers.has_heard(cx.now, &self.settings, conn) {
             return;
         }
-        // One that was back only to give up is not the only one.
+        // Another holder may be connected, for example if this primary returned only to give up.
         if let Some(other) = self.peers.holder_heard(cx.now, &self.settings) {
             return self.serve(cx, other);
         }

@@ -1,4 +1,4 @@
-//! Whether the parts of the resource can work on this node: somebody looks now and then, and tells.
+//! Tracks the periodic check of whether the parts of the resource can work on this node.
 
 use alloc::string::String;
 
@@ -8,12 +8,12 @@ use crate::event::Event;
 pub(super) mod network;
 
 impl Supervisor {
-    /// Why they cannot, as was looked last.
+    /// Why the parts cannot work on this node, according to the latest check.
     pub(crate) fn why_faulty(&self) -> Option<&str> {
         self.faulty.as_deref()
     }
 
-    /// Somebody has looked. It is told when that changes.
+    /// Handles the result of a check, and logs it if it has changed.
     pub(crate) fn on_looked(&mut self, cx: &mut Context<'_>, result: Result<(), String>) {
         match (&self.faulty, &result) {
             (before, Err(why)) if before.as_ref() != Some(why) => {
@@ -21,7 +21,7 @@ impl Supervisor {
             }
             (Some(_), Ok(())) => {
                 self.event(cx, Event::PartsBack);
-                // That is why its starts have failed, if they have.
+                // Any failed starts were caused by the faulty parts, so stop holding off.
                 self.hold_off_until = None;
             }
             _ => {}

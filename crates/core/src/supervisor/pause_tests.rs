@@ -1,4 +1,4 @@
-//! The main daemon of node `a` while a resource is paused.
+//! Tests of the daemon on node `a` while a resource is paused.
 
 use crate::config::Config;
 use crate::daemon::{Action, ConnId, Input};
@@ -188,7 +188,7 @@ fn what_a_primary_was_to_stop_before_the_pause_is_stopped_though_its_worker_is_k
     }
 }
 
-/// A daemon starts, and finds that it was a secondary during a pause.
+/// Starts a daemon that finds it was a secondary during a pause.
 fn paused_secondary_starts() -> DaemonBench {
     let config = lease_config(&["b", "c"], "", "");
     let mut bench = DaemonBench::with_lease("", "").running();
@@ -219,11 +219,11 @@ fn a_secondary_that_cannot_read_what_it_has_voted_for_stops_what_it_finds_during
 
 #[test]
 fn a_secondary_stops_what_its_node_had_voted_for_before_daemon_and_worker_were_killed() {
-    // Its own vote, not kept; given back; kept; another node's.
+    // The cases: its own vote without a pin, a released vote, a pinned vote, and a vote for another node.
     for (holder, hold, kept, stops) in
         [("a", s(6), false, true), ("a", s(0), false, false), ("a", s(6), true, false), ("b", s(6), false, false)]
     {
-        // One that dies is followed by one that knows.
+        // If the worker dies, its replacement must stop the resource too.
         for dies in [false, true] {
             let mut bench = paused_secondary_starts();
             bench.finds_vote(holder, 2, hold, kept);
@@ -446,7 +446,7 @@ fn what_an_operator_has_forced_runs_on_under_the_next_daemon() {
     }
 }
 
-/// Nobody was there to read it when it was changed.
+/// No daemon was running to notice the change when it was made.
 #[test]
 fn a_script_that_was_changed_while_there_was_no_daemon_is_told_as_the_reason_of_the_restart() {
     for (program, is_told) in [("/r", false), ("/old", true)] {
@@ -462,7 +462,7 @@ fn with_script(exec: &str) -> Config {
     lease_config(&["b", "c"], "", &alloc::format!("exec {exec}"))
 }
 
-/// What a worker is told to run.
+/// The script that the current worker uses.
 fn program(bench: &DaemonBench) -> String {
     bench.guardian().resource().exec.to_string()
 }
@@ -478,7 +478,7 @@ fn what_is_paused_keeps_its_script_and_gets_the_new_one_when_that_is_over() {
     bench.reload(with_script("/new"));
     assert!(bench.told().contains(&Event::Reconfigured { restart: false, after_pause: true }));
     assert_eq!(program(&bench), "/old");
-    // A worker that dies meanwhile is followed by one that finds what runs.
+    // If the worker dies during the pause, its replacement uses the old script and finds the resource.
     bench.take();
     bench.worker_exits(WorkerExit::Signal(9));
     bench.wait(s(1));
@@ -530,12 +530,12 @@ fn what_has_left_the_configuration_while_it_was_paused_without_a_daemon_is_stopp
     bench.ends(id);
     assert_eq!(written(&bench).pop().unwrap().1.pause, Pause::default(), "it is not found again");
     assert_eq!(bench.daemon.resources().len(), 1);
-    // An earlier version has not written down what runs.
+    // An earlier version did not record which script runs.
     let bench = started(with_script("/new"), old(None));
     assert!(bench.told().contains(&Event::MayStillRun));
 }
 
-/// A database takes its time.
+/// Stopping a database can take a long time.
 #[test]
 fn who_is_no_primary_any_more_may_stop_for_longer_than_the_lease_that_it_had_then() {
     let mut bench =
@@ -549,7 +549,7 @@ fn who_is_no_primary_any_more_may_stop_for_longer_than_the_lease_that_it_had_the
 
 #[test]
 fn a_secondary_gives_back_the_vote_that_it_has_kept_for_itself_though_it_wants_the_lease() {
-    // In (role, state, asks for votes now); whether the vote is given back.
+    // Each case: the state, whether the node is campaigning, and whether the vote is released.
     let cases = [(State::Stopped, false, true), (State::Stopped, true, false), (State::Stopping, false, false)];
     for (state, is_asking, gives_back) in cases {
         let mut bench = DaemonBench::without_record(lease_config(&["b", "c"], "", ""));
@@ -585,7 +585,7 @@ fn a_script_of_before_has_its_own_limits_after_a_restart() {
     let [(_, next)] = &bench.started()[..] else { panic!("{:?}", bench.actions) };
     let next = &next.resource;
     assert_eq!((&next.exec, next.stop_timeout, next.kill_timeout), (&"/old".into(), s(600), Some(s(1))));
-    // The worker is not killed in the midst of that `stop`.
+    // The worker must not be killed in the middle of that `stop`.
     bench.wait(s(10));
     bench.host.hangs = Some(Hook::Stop);
     resume(&mut bench);

@@ -1,5 +1,5 @@
-//! Pauses of one resource: who has begun them, what must be known of them after a restart, and what an operator hears. Among originals none is ever
-//! known.
+//! Pauses of one resource: who began them, what is saved for a restart, and the replies to the operator. Legacy mode
+//! has no pauses.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -15,31 +15,32 @@ use crate::time::Instant;
 use crate::timing::terms;
 use crate::types::{Role, State};
 
-/// What is known of the pause on disk.
+/// The state of the pause record on disk, and of the long-pause warning.
 #[derive(Debug, Default)]
 pub(super) struct Notes {
-    /// What is there, or on its way there.
+    /// The latest record, written or being written, with its write ID.
     recorded: Option<(u64, PauseRecord)>,
-    /// Why the last one is not there.
+    /// Why the latest write failed.
     failed: Option<String>,
-    /// The last that is.
+    /// The ID of the last successful write.
     done: u64,
-    /// When it is told that the pause lasts long.
+    /// When to warn that the pause has lasted a long time.
     pub(super) too_long_at: Option<Instant>,
 }
 
 impl Supervisor {
-    /// The other node that may run it by votes that are kept, and so has to give up its name first: votes are counted by that name, and under another one it
-    /// would get them anew.
+    /// The peer that may be running the resource on pinned votes, and must therefore drop the old name first. Votes are
+    /// counted per resource name, so under a new name they would be granted again.
     pub(crate) fn renames_first(&self, now: Instant) -> Option<&str> {
-        // One that is heard to run it ends it when nobody renews its lease. One that is not would have been fenced; of two, the new name needs its vote.
+        // A holder that is heard running the resource stops it when its lease is not renewed. One that is not heard
+        // would have been fenced. With two nodes, the new name needs the holder's vote.
         let is_unfenced = |bound: &Bound<'_>| {
             bound.kept
                 && !is_fenced_pair(&self.settings)
                 && self.peers.runs_on_now(now, &self.settings) != Some(bound.holder)
         };
         let holder = self.peers.bound(now).filter(|bound| self.is_paused() || is_unfenced(bound))?.holder;
-        // A daemon that has started there with the new file has stopped it, and gives no votes back.
+        // A daemon that started there with the new configuration has stopped the resource, but releases no votes.
         let has_stopped = self.members().is_some_and(|lease| lease.is_refused_by(&self.settings, holder));
         (holder != self.peers.me() && !has_stopped).then_some(holder)
     }
@@ -49,36 +50,36 @@ impl Supervisor {
         self.peers.pause().is_paused()
     }
 
-    /// Whether it is paused, with the time that is left.
+    /// The pause state, with the remaining time.
     pub(crate) fn pause_told(&self, now: Instant) -> Pause {
         self.peers.pause().told(now)
     }
 
-    /// A primary, this node or another one, and how many votes are kept for it.
+    /// The primary, which may be this node, and the number of votes pinned to it.
     pub(crate) fn kept_for(&self) -> Option<(&str, u32)> {
         let here = self.members().filter(|_| self.role == Role::Primary).map(|lease| (self.peers.me(), lease.kept()));
         here.or_else(|| self.peers.kept_for())
     }
 
-    /// A majority keeps its votes for what runs here.
+    /// Whether a quorum has pinned its votes to this node without a time limit.
     pub(crate) fn runs_for_ever(&self) -> bool {
         self.lease_until == Some(FOR_EVER)
     }
 
-    /// Whether this pause would end before one that somebody else has begun, who counts on that.
+    /// Whether the new pause would end before a pause that someone else began and relies on.
     pub(crate) fn cuts_pause_short(&self, now: Instant, new: &Paused) -> bool {
         let Pause { node, paused: Some(old), .. } = self.pause_told(now) else { return false };
         let is_others = (&*node, &old.by) != (self.peers.me(), &new.by);
         is_others && new.left.is_some_and(|new| old.left.is_none_or(|old| old > new))
     }
 
-    /// An operator pauses the resource, or ends that.
+    /// Pauses or resumes the resource on an operator's request.
     pub(crate) fn change_pause(&mut self, cx: &mut Context<'_>, paused: Option<Paused>) {
         let pause = self.peers.pause().pause().next(self.peers.me(), paused);
         self.adopt_pause(cx, pause, false);
     }
 
-    /// Another node knows better.
+    /// Adopts a peer's pause state if it is newer.
     pub(crate) fn on_pause_heard(&mut self, cx: &mut Context<'_>, pause: Pause) {
         if !self.is_legacy() && pause.is_newer_than(self.peers.pause().pause()) {
             self.adopt_pause(cx, pause, false);
@@ -97,7 +98,7 @@ impl Supervisor {
         }
         self.notes.too_long_at = self.is_paused().then(|| cx.now + TOO_LONG);
         if was_paused && !self.is_paused() {
-            // What was heard meanwhile was heard of a node that may have been stopped on purpose.
+            // Complaints received during the pause may concern a node that was stopped on purpose.
             self.complaints.clear();
         }
         self.record_pause(cx);
@@ -105,7 +106,8 @@ impl Supervisor {
         self.exchange_unless_paused(cx);
     }
 
-    /// What must be known after a restart is written when it has changed: the pause, and while it lasts the role, and whether what runs may go on.
+    /// Saves the state needed after a restart, if it has changed: the pause and, while it lasts, the role and whether
+    /// the resource may keep running.
     pub(super) fn record_pause(&mut self, cx: &mut Context<'_>) {
         let pause = self.peers.pause().pause();
         if pause.version == 0 {
@@ -114,7 +116,7 @@ impl Supervisor {
         let resource = self.settings.name.clone();
         let outlives = |until| until == FOR_EVER || self.peers.pause().ends().is_some_and(|ends| until > ends);
         let kept = self.is_paused() && self.role == Role::Primary && self.lease_until.is_some_and(outlives);
-        // After a pause the role is of no interest.
+        // The role is irrelevant once the pause is over.
         let role = match self.role {
             _ if !self.is_paused() => Role::Init,
             _ if self.is_to_be_primary() => Role::Primary,
@@ -132,7 +134,8 @@ impl Supervisor {
         cx.out.push(Action::RecordPause { id, record: told });
     }
 
-    /// The resource has gone on without a daemon, and has left the configuration meanwhile: it is stopped, as after a reload.
+    /// Stops a resource that kept running without a daemon and was removed from the configuration meanwhile, as a
+    /// reload would.
     pub(crate) fn end_forgotten(&mut self, cx: &mut Context<'_>, found: PauseRecord) {
         if !self.is_legacy() {
             self.peers.set_pause(cx.now, &self.settings, Flag::new(cx.now, found.pause));
@@ -141,7 +144,7 @@ impl Supervisor {
         self.ends.left_running = found.runs;
         match self.ends.left_running {
             Some(_) => {
-                // So that a `stop` that fails is tried again.
+                // This makes a failed `stop` be retried.
                 self.told = Role::Primary;
                 self.start_worker(cx);
             }
@@ -149,7 +152,8 @@ impl Supervisor {
         }
     }
 
-    /// The resource has left the configuration: if it comes back, an old pause shall not.
+    /// Clears the pause record of a removed resource, so that an old pause does not return if the resource is added
+    /// again.
     pub(crate) fn forget_pause(&self, cx: &mut Context<'_>) {
         if self.peers.pause().pause().version > 0 {
             let record = PauseRecord::none(self.settings.name.clone());
@@ -158,7 +162,7 @@ impl Supervisor {
         }
     }
 
-    /// It is on disk, or why not.
+    /// Handles the result of writing the pause record.
     pub(crate) fn on_pause_recorded(&mut self, cx: &mut Context<'_>, id: u64, result: Result<(), String>) {
         if self.notes.recorded.as_ref().is_none_or(|(newest, _)| *newest != id) {
             return;
@@ -172,7 +176,7 @@ impl Supervisor {
         }
     }
 
-    /// What depends on the time.
+    /// Ends a timed pause when it is over, and warns about a long pause.
     pub(super) fn mind_pause(&mut self, cx: &mut Context<'_>) {
         if self.peers.pause().ends().is_some_and(|ends| cx.now >= ends) {
             let pause = self.peers.pause().pause().next(self.peers.me(), None);
@@ -184,8 +188,8 @@ impl Supervisor {
         }
     }
 
-    /// A secondary whose resource does not run has no use for the vote that this node keeps for itself since it was primary, nor for one that
-    /// a later lease has outdated. If it wants the lease, it needs that vote anew.
+    /// Releases this node's vote for itself if it is a secondary whose resource is stopped. The vote may be pinned from
+    /// its time as primary, or outdated by a later lease. To win the lease, the node must request the vote again.
     pub(super) fn give_back_kept(&mut self, cx: &mut Context<'_>) {
         let is_idle = self.state() == Some(State::Stopped) && self.members().is_some_and(|members| members.is_idle());
         let is_settled = self.role == Role::Secondary && self.running().is_some();
@@ -193,7 +197,8 @@ impl Supervisor {
             return;
         }
         let kept = self.peers.kept_for_me(cx.now, terms(&self.settings).hold());
-        // Of two nodes with a fence script it binds for as long as that may take. It was not given back when `stop` has failed.
+        // With two nodes and fencing, our own vote stays bound as long as fencing may take. A failed `stop` left it
+        // unreleased, so release it now.
         let is_left =
             |bound: &Bound<'_>| bound.holder == self.peers.me() && bound.holds && is_fenced_pair(&self.settings);
         let left = self.peers.bound(cx.now).filter(is_left).map(|bound| bound.epoch);
@@ -202,7 +207,8 @@ impl Supervisor {
         }
     }
 
-    /// That the other one of two hosts is turned off now, or was while the operator waited, if it is among these. It may be booting after its maintenance.
+    /// With two nodes and the peer among `missing`: a warning that the peer is about to be fenced, or was fenced while
+    /// the operator waited. It may be booting after maintenance.
     fn fenced_after_pause(&self, missing: &[&String]) -> Option<String> {
         let fence = &self.peers.fence;
         let other = missing.first().filter(|_| is_fenced_pair(&self.settings))?;
@@ -218,8 +224,8 @@ impl Supervisor {
         matches!(self.role, Role::Primary) || self.notices()
     }
 
-    /// How a pause, or its end, stands: in words for the operator, and whether there is nothing left to wait for. `is_last`: nobody waits any
-    /// longer.
+    /// The reply to an operator's pause or resume; `None` while there is still something to wait for. `is_last` means
+    /// that the wait is over and a reply is due now.
     pub(crate) fn pause_answer(&self, now: Instant, is_last: bool) -> Option<Result<String, String>> {
         let (name, me) = (&self.settings.name, self.peers.me());
         let is_recorded = self.notes.recorded.as_ref().is_some_and(|(id, _)| *id == self.notes.done);

@@ -1,6 +1,7 @@
-//! The nodes that are connected to this node for one resource, by protocol 1; and the vote of this node, which they ask for.
+//! The sessions that peers opened to this node for one resource (protocol 1), and this node's vote, which they request.
 //!
-//! Decides what each is answered. What follows for the role of this node is decided by the [`Supervisor`](crate::supervisor).
+//! This module decides the replies. The [`Supervisor`](crate::supervisor) decides the consequences for this node's
+//! role.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -35,28 +36,29 @@ mod voters;
 use peer::{PRIMARY_SILENT_BEATS, Peer};
 pub(crate) use peer::{SILENT_BEATS, Word, silence_limit};
 
-/// Connections of one node for one resource: it needs one, and may have left some behind that have not been noticed yet.
+/// The maximum number of sessions per node and resource. A node needs one, but may have left dead ones that are not yet
+/// detected.
 pub(crate) const MAX_SESSIONS_PER_NODE: usize = 4;
 
-/// What this node says of itself in each answer.
+/// The status that this node includes in every reply.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Here {
     pub(crate) role: Role,
     pub(crate) state: State,
-    /// For its turn to start the resource.
+    /// This node is waiting for a start slot.
     pub(crate) waits_for_turn: bool,
-    /// It runs by the word of an operator.
+    /// The resource runs here because an operator forced it.
     pub(crate) is_forced: bool,
 }
 
-/// Who waits for a verdict.
+/// The sender of a vote request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Asker {
     Peer { conn: ConnId, seq: u64 },
     Worker(WorkerId),
 }
 
-/// A verdict that may leave only when its record is on disk.
+/// A vote reply that may be sent only once its record is on disk.
 #[derive(Debug)]
 struct Owed {
     id: u64,
@@ -64,69 +66,71 @@ struct Owed {
     verdict: Verdict,
 }
 
-/// What the supervisor must know of what a peer has said.
+/// The part of a peer's message that the supervisor must act on.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum News {
-    /// A primary beats; it is one that this node does not serve yet, or the one that it does.
+    /// A heartbeat from a primary, whether or not this node already follows it.
     Primary { node: String, priority: i32, state: State },
-    /// A watchdog complains.
+    /// A complaint from a witness.
     Complaint { node: String, released: bool },
-    /// A holder has given the lease back; `to_us`: for this node to take it; `reserve`: for so long another node alone may have it.
+    /// A holder has released the lease. `to_us`: this node is the successor. `reserve`: how long the lease is reserved
+    /// for the successor.
     Released { to_us: bool, reserve: Option<Duration> },
-    /// An operator wants the resource on that node.
+    /// An operator wants the resource to move to `node`.
     Wanted { node: String },
-    /// That node is to be primary, and lacks the lease of this one alone.
+    /// `node` should be primary, and lacks only the lease that this node holds.
     Outranked { node: String, priority: i32 },
-    /// That node ends, and has stopped what it ran.
+    /// `node` is shutting down and has stopped the resource.
     Left { node: String, epoch: u64 },
-    /// Nothing that matters to the role of this node.
+    /// Nothing that affects this node's role.
     Nothing,
 }
 
 #[derive(Debug, Default)]
 pub(crate) struct Peers {
     me: String,
-    /// `None` until the record has been looked for.
+    /// `None` until the vote record has been looked up.
     voter: Option<Voter>,
-    /// The daemon is being stopped, or the resource has left the configuration.
+    /// The daemon is shutting down, or the resource was removed from the configuration.
     is_leaving: bool,
-    /// Boxed: there are a few of them, and a map sets room aside for eleven.
+    /// The values are boxed because there are few of them, and a `BTreeMap` node reserves space for eleven entries.
     sessions: BTreeMap<ConnId, Box<Peer>>,
     owed: Vec<Owed>,
-    /// For the tenures of this node.
+    /// Vote replies for this node's own role machines.
     pub(super) own_verdicts: Vec<(WorkerId, Verdict)>,
-    /// Records on their way to the disk, by their numbers.
+    /// The vote records that are being written, with their write IDs.
     writing: Vec<(u64, Record)>,
-    /// It is not looked for before this resource has ended here, which this one may be by a new name.
+    /// A resource that this one may be under a new name. The vote record is not read until that resource has ended
+    /// here.
     follows: Option<String>,
-    /// Until when the vote binds that was given for that.
+    /// Until when the vote given for the resource's possible old name stays bound.
     old_vote_ends: Option<Instant>,
-    /// When to look for the record again.
+    /// When to retry reading the vote record.
     find_again: Option<Instant>,
-    /// Voters that could not be written are not written again before this.
+    /// After a failed write, the voter set is not written again before this time.
     write_again: Instant,
-    /// Why a record could not be read or written, last. That has been told.
+    /// The latest error in reading or writing the vote record. It has been logged.
     no_votes: Option<String>,
     told_voters: BTreeMap<String, Voters>,
-    /// Nodes that have called and could not prove to have the key, and why.
+    /// The nodes that connected but could not prove that they have the key, with the reason.
     turned_away: BTreeMap<String, String>,
-    /// Why the voters of the configuration are not in force, as told.
+    /// The logged reason why the configured voter set is not active.
     told_unproven: Option<String>,
-    /// Whom the vote is given to, and for which epoch, as told.
+    /// The holder and epoch of the vote that was last logged as given.
     told_vote: Option<(String, u64)>,
-    /// Who was refused the vote, and why, as told: it is asked for again and again.
+    /// The last logged refusal for each node. Requests repeat, so each reason is logged once.
     told_refusals: BTreeMap<String, Refusal>,
-    /// Whether the resource is paused.
+    /// The pause state of the resource.
     pause: Flag,
-    /// Whom this node misses, and whom it has turned off.
+    /// The nodes that this node misses or has fenced.
     pub(crate) fence: Fence,
-    /// What keeps this node from its part when a primary fails, as the others are told.
+    /// Why this node could not vote or take over, as reported to its peers.
     unfit: Unfit,
-    /// Why nothing can be written to the state directory, as far as that was looked at: a vote could not be, either.
+    /// Why the state directory is not writable, according to the latest check. A vote could not be recorded either.
     no_room: Option<String>,
-    /// The lease that its holder has given back last, by its own word.
+    /// The most recent lease whose release was received directly from its holder.
     given_back: Option<GivenBack>,
-    /// Who had the vote of this node before its start, and for which epoch.
+    /// The node and epoch to which this node's vote was bound before the daemon started.
     before: Option<(String, u64)>,
 }
 
@@ -135,12 +139,12 @@ impl Peers {
         Self { me: me.to_string(), ..Self::default() }
     }
 
-    /// This node.
+    /// The name of this node.
     pub(crate) fn me(&self) -> &str {
         &self.me
     }
 
-    /// Answers a beat with a verdict that was not given by the voter.
+    /// Answers a heartbeat with a vote reply that does not come from the voter.
     pub(crate) fn refuse(
         &mut self,
         cx: &mut Context<'_>,
@@ -160,54 +164,55 @@ impl Peers {
         self.voter.as_ref()
     }
 
-    /// This node, the voters in force, and who of them is missed; `None` until the record has been looked for.
+    /// This node's name, the active voter set and the fencing state; `None` until the vote record has been looked up.
     pub(crate) fn fence_of_voters(&mut self) -> Option<(&str, &Voters, &mut Fence)> {
         Some((&self.me, self.voter.as_ref()?.voters(), &mut self.fence))
     }
 
-    /// The lease that was given back last, while that is news for others.
+    /// The most recently released lease, as long as other nodes may still need to learn of it.
     pub(crate) fn given_back(&self, now: Instant) -> Option<GivenBack> {
         self.given_back.clone().filter(|over| now < over.until)
     }
 
-    /// What the others have been told of this node.
+    /// The readiness that is reported to the peers.
     pub(crate) const fn unfit(&self) -> &Unfit {
         &self.unfit
     }
 
-    /// What the others are told of this node from now on.
+    /// Sets the readiness to report to the peers.
     pub(crate) fn set_unfit(&mut self, unfit: Unfit) {
         self.unfit = unfit;
     }
 
-    /// Whether something can be written to the state directory.
+    /// Records whether the state directory is writable.
     pub(crate) fn set_room(&mut self, room: &Result<(), String>) {
         self.no_room = room.as_ref().err().cloned();
     }
 
-    /// Whether the resource is paused.
+    /// The pause state of the resource.
     pub(crate) const fn pause(&self) -> &Flag {
         &self.pause
     }
 
-    /// Who has the vote of this node.
+    /// This node's vote, if it is bound.
     pub(crate) fn bound(&self, now: Instant) -> Option<Bound<'_>> {
         self.voter.as_ref()?.bound(now)
     }
 
-    /// Whether that is known from before the start alone: the holder has not renewed it since.
+    /// Whether the bound vote is known only from the record read at startup: its holder has not renewed it since.
     pub(crate) fn is_from_before(&self, bound: &Bound<'_>) -> bool {
         let is_it = |(holder, epoch): &(String, u64)| (holder.as_str(), *epoch) == (bound.holder, bound.epoch);
         !bound.holds && self.before.as_ref().is_some_and(is_it)
     }
 
-    /// The epoch of the vote that this node had for itself before its start, when another node has renewed a later lease since.
+    /// The epoch of the vote that this node gave itself before its start, if another node has since renewed a later
+    /// lease.
     pub(crate) fn outdated_own_vote(&self, now: Instant) -> Option<u64> {
         let bound = self.bound(now).filter(|bound| bound.holder == self.me && self.is_from_before(bound))?;
         (self.voter.as_ref()?.highest() > bound.epoch).then_some(bound.epoch)
     }
 
-    /// Whether the resource is paused, from now on.
+    /// Sets the pause state.
     pub(crate) fn set_pause(&mut self, now: Instant, settings: &Resource, pause: Flag) {
         if self.pause.is_paused() && !pause.is_paused() {
             self.fence.listen_anew(now);
@@ -216,13 +221,13 @@ impl Peers {
         self.mind_lost_vote(now, settings);
     }
 
-    /// Whether this node is leaving, from now on. A free vote is not given then: nobody could count on it for longer than a moment, and after the
-    /// next start it would bind.
+    /// Sets whether this node is leaving. A leaving node does not grant a free vote: no node could rely on it for long,
+    /// and it would be bound after the next start.
     pub(crate) const fn set_leaving(&mut self, is_leaving: bool) {
         self.is_leaving = is_leaving;
     }
 
-    /// `highest`: the highest epoch that the tenure has heard of.
+    /// Applies new settings. `highest` is the highest epoch that the role machine has heard of.
     pub(crate) fn reconfigure(&mut self, now: Instant, before: &Resource, settings: &Resource, highest: u64) {
         if let Some(voter) = &mut self.voter {
             voter.note_epoch(highest);
@@ -236,7 +241,7 @@ impl Peers {
         self.fence.listen_for(now, &self.me, settings);
     }
 
-    /// A node connects. What it says of itself counts from its first beat on.
+    /// Accepts a session from a peer. The status in its `Hello` counts only from its first heartbeat.
     pub(crate) fn on_hello(
         &mut self,
         cx: &mut Context<'_>,
@@ -291,7 +296,7 @@ impl Peers {
         Ok(())
     }
 
-    /// Only the other nodes of a resource call for it.
+    /// Checks that `node` is one of the other nodes of the resource. No other node may open a session.
     pub(crate) fn may_call(&self, settings: &Resource, node: &str) -> Result<(), String> {
         if node != self.me && settings.nodes.iter().any(|known| known == node) {
             return Ok(());
@@ -301,17 +306,17 @@ impl Peers {
         Err(alloc::format!("on {} the resource has the nodes {voters}{own}", self.me))
     }
 
-    /// Whether something has been said over a connection, so that its node has the key.
+    /// Whether the peer has sent a message on this connection, which proves that it has the key.
     pub(crate) fn is_proven(&self, conn: ConnId) -> bool {
         self.sessions.get(&conn).is_some_and(|peer| peer.is_proven)
     }
 
-    /// The node of a connection; `None` when it is no connection of this resource.
+    /// The peer of a connection; `None` if the connection does not belong to this resource.
     pub(crate) fn node(&self, conn: ConnId) -> Option<&str> {
         self.sessions.get(&conn).map(|peer| peer.node.as_str())
     }
 
-    /// A node says something. `role`, `state`: those of this node.
+    /// Handles a message from a peer. `here` is this node's status.
     pub(crate) fn on_said(
         &mut self,
         cx: &mut Context<'_>,
@@ -340,7 +345,7 @@ impl Peers {
                 let again =
                     Said::Beat { seq, state, voters, ask: ask.clone(), shared: None, pause: pause.clone(), votes_kept };
                 peer.said = Some(again);
-                // As a rule it is the same here, and takes no memory of its own.
+                // The settings are usually equal to ours, so share the allocation.
                 let shared =
                     shared.map(|theirs| if theirs == settings.shared { settings.shared.clone() } else { theirs });
                 peer.shared = shared.or(peer.shared.take());
@@ -362,13 +367,13 @@ impl Peers {
             }
             Said::Complaint { released } => News::Complaint { node, released },
             Said::Release(release) => {
-                // That is over: a repetition of it is late.
+                // The last heartbeat is obsolete now, so a late repeat of it must not count.
                 peer.said = None;
                 peer.has_released = release.was_held;
                 self.released(cx, settings, &release)
             }
             Said::GivenBack { node, epoch } => {
-                // Of its own lease this node knows more.
+                // This node knows its own lease better than a relayed release does.
                 if node != self.me {
                     self.on_given_back(cx, settings, &node, epoch);
                 }
@@ -380,7 +385,7 @@ impl Peers {
                 News::Nothing
             }
             Said::Fetch => News::Wanted { node },
-            // Of two nodes it gets no lease by another file than the one here, whoever else has that.
+            // With two nodes, a peer with another voter set gets no lease, whoever else has that set.
             Said::Outranks if is_pair(settings.nodes.len()) && peer.voters != Voters::of(settings).digest() => {
                 News::Nothing
             }
@@ -388,13 +393,14 @@ impl Peers {
         }
     }
 
-    /// The daemon of one of two nodes ends.
+    /// Handles the shutdown announcement of the peer in a two-node cluster.
     fn on_last_word(&mut self, cx: &mut Context<'_>, settings: &Resource, node: String, epoch: u64) -> News {
-        // It may have heard that more are in force here, and go by those when it is back.
+        // The peer may have learned that more than two voters are active here, and use that set when it returns.
         if self.voter.as_ref().is_some_and(|voter| voter.voters().len() > 2) {
             return News::Nothing;
         }
-        // It runs nothing, and may not know of a lease from before its start. It is not fenced from now on, so nothing else would free the vote.
+        // The peer runs nothing, and may not know of a lease from before its start. It will not be fenced from now on,
+        // so nothing else would free the vote.
         if vote::is_kept_for(cx.now, settings, self.voter.as_ref(), &node) {
             self.on_release(cx, settings, &Release::of_all(&node, epoch));
         }
@@ -402,7 +408,7 @@ impl Peers {
         News::Left { node, epoch }
     }
 
-    /// A node gives back a lease, or the votes that it has got so far.
+    /// Handles a peer's release of a lease, or of the votes that it had collected.
     fn released(&mut self, cx: &mut Context<'_>, settings: &Resource, release: &Release) -> News {
         if release.was_held {
             let (node, epoch, until) = (release.node.clone(), release.epoch, cx.now + terms(settings).hold());
@@ -414,7 +420,8 @@ impl Peers {
         if release.was_held { News::Released { to_us, reserve } } else { News::Nothing }
     }
 
-    /// A node says its last beat again: what that was. The answer is for [`take_echo`](Self::take_echo).
+    /// Returns the peer's last heartbeat, which it is repeating. [`take_echo`](Self::take_echo) then returns the
+    /// outcome.
     pub(crate) fn repeat(&mut self, conn: ConnId) -> Option<Said> {
         let peer = self.sessions.get_mut(&conn).filter(|peer| peer.is_proven && peer.no_fetch.is_none())?;
         let said = peer.said.clone()?;
@@ -422,7 +429,8 @@ impl Peers {
         Some(said)
     }
 
-    /// The same, unless there is more to it: what the beat renews is renewed; whether the answer is that of the last time, and nothing has to be written.
+    /// The fast path for a repeated heartbeat: renews what the heartbeat renews. Returns `true` if the reply is the
+    /// same as last time and nothing has to be written.
     pub(crate) fn goes_on(&mut self, now: Instant, settings: &Resource, conn: ConnId, here: Here) -> bool {
         let Some(peer) = self.sessions.get_mut(&conn).filter(|peer| peer.is_proven && peer.no_fetch.is_none()) else {
             return false;
@@ -449,20 +457,20 @@ impl Peers {
         answered.is_some_and(|answered| answered.is_repeated_by(&heard))
     }
 
-    /// What came of the beat that was repeated. A vote that waits for a disk is none.
+    /// The outcome of the repeated heartbeat. A vote that is still waiting for the disk does not count as given.
     pub(crate) fn take_echo(&mut self, conn: ConnId) -> Echo {
         self.sessions.get_mut(&conn).and_then(|peer| peer.echo.take()).unwrap_or(Echo::Other)
     }
 
-    /// A node that has asked for the resource hears with the next answer why it does not get it.
+    /// Stores why a peer's handover request is refused. The next reply carries the reason.
     pub(crate) fn refuse_fetch(&mut self, conn: ConnId, why: String) {
         if let Some(peer) = self.sessions.get_mut(&conn) {
             peer.no_fetch = Some(why);
         }
     }
 
-    /// What an earlier tenure of a node has said, and arrives late, must not be taken for what its tenure says now: the release of a lease that
-    /// is over would give back the vote for the one that runs.
+    /// Closes the older sessions of `node`. A delayed message from its earlier role machine must not be taken as
+    /// current: the release of an old lease would free the vote for the running one.
     fn close_older(&mut self, cx: &mut Context<'_>, conn: ConnId, node: &str) {
         let number = self.sessions.get(&conn).map_or(0, |peer| peer.number);
         let older = self.sessions.iter().filter(|(_, peer)| peer.node == node && peer.number < number);
@@ -477,7 +485,7 @@ impl Peers {
         self.sessions.values().map(Box::as_ref)
     }
 
-    /// What a node hears that says something.
+    /// Builds the reply to a peer's heartbeat.
     fn heard(&self, now: Instant, settings: &Resource, seq: u64, verdict: Option<Verdict>, here: Here) -> Heard {
         let Here { role, state, waits_for_turn, is_forced } = here;
         let bound = self.bound(now);
@@ -526,7 +534,7 @@ impl Peers {
         }
     }
 
-    /// A connection is gone.
+    /// Handles a closed connection.
     pub(crate) fn on_gone(&mut self, cx: &mut Context<'_>, settings: &Resource, conn: ConnId, why: Option<String>) {
         let Some(peer) = self.sessions.remove(&conn) else { return };
         if peer.is_proven {
@@ -541,7 +549,7 @@ impl Peers {
         self.connected().map(|peer| peer.heard + silence_limit(settings)).chain(self.find_again).chain(voter).min()
     }
 
-    /// Connections of nodes that have fallen silent are closed.
+    /// Closes the sessions of peers that have fallen silent.
     pub(crate) fn drop_silent(&mut self, cx: &mut Context<'_>, settings: &Resource) {
         let limit = silence_limit(settings);
         let silent = self.sessions.iter().filter(|(_, peer)| cx.now.since(peer.heard) >= limit);
@@ -551,13 +559,14 @@ impl Peers {
         }
     }
 
-    /// The node of a connection, when it is primary and has not given the lease back.
+    /// The name and state of the peer on `conn`, if it is primary and has not released the lease.
     pub(crate) fn primary(&self, conn: ConnId) -> Option<(&str, State)> {
         let peer = self.sessions.get(&conn).filter(|peer| peer.role == Role::Primary && !peer.has_released)?;
         Some((&peer.node, peer.state))
     }
 
-    /// A primary that was heard of within the last heartbeats, but for one that has given the lease back.
+    /// Whether the peer on `conn` is a primary that holds the lease, has not released it, and was heard within the last
+    /// heartbeats.
     pub(crate) fn has_heard(&self, now: Instant, settings: &Resource, conn: ConnId) -> bool {
         let limit = settings.heartbeat_interval * PRIMARY_SILENT_BEATS;
         self.sessions.get(&conn).is_some_and(|peer| {
@@ -569,19 +578,19 @@ impl Peers {
         })
     }
 
-    /// The connection of any such primary.
+    /// The connection of any primary for which `has_heard` is true.
     pub(crate) fn holder_heard(&self, now: Instant, settings: &Resource) -> Option<ConnId> {
         self.sessions.keys().copied().find(|conn| self.has_heard(now, settings, *conn))
     }
 
-    /// Whether a primary without the lease expects to get it from its holder without asking, as older nodes do; and can have it, as far as that is
-    /// known here.
+    /// Whether a primary without the lease expects the holder to yield it without a request, as older versions do, and
+    /// can win it as far as this node knows.
     pub(crate) fn expects_the_lease(&self, conn: ConnId) -> bool {
         let ours = self.voter.as_ref().map(|voter| voter.accepted().digest());
         self.sessions.get(&conn).is_some_and(|peer| !peer.asks_holder && !peer.is_holder && Some(peer.voters) == ours)
     }
 
-    /// When the connection of a primary counts as silent.
+    /// When a primary on this connection will count as silent.
     pub(crate) fn silent_at(&self, settings: &Resource, conn: ConnId) -> Option<Instant> {
         let peer = self.sessions.get(&conn)?;
         Some(peer.heard + settings.heartbeat_interval * PRIMARY_SILENT_BEATS)

@@ -1,5 +1,5 @@
-//! The process of the guardian: decides which one begins, what it is told first, and how it is told to end. Its silence is minded in `liveness.rs`,
-//! what follows from its end in `ends.rs`.
+//! Starts and stops the worker process: decides which worker starts, with which setup, and how it is asked to exit.
+//! `liveness.rs` handles a silent worker, and `exit.rs` handles its exit.
 
 use alloc::borrow::Cow;
 use alloc::boxed::Box;
@@ -17,13 +17,14 @@ use crate::tenure::assignment::{Assignment, LeasePart};
 use crate::time::{Duration, Instant, Told};
 use crate::types::Role;
 
-/// At the end of the daemon, guardians that are started to stop what a killed guardian has left: after so many, somebody must look.
+/// At shutdown, at most this many workers are started to stop what a killed worker left running. After that, an
+/// operator must check.
 pub const MAX_LAST_WORKERS: u32 = 3;
-/// Spreads the numbers of guardians over all bits: 2^64 divided by the golden ratio.
+/// Spreads worker IDs over all bits of the seed: 2^64 divided by the golden ratio.
 const SEED_STEP: u64 = 0x9e37_79b9_7f4a_7c15;
 
 impl Supervisor {
-    /// What is under way with the guardian, when it is not simply running; in words.
+    /// Describes the worker's state, unless it is running normally.
     pub(crate) fn worker_is(&self, now: Instant) -> Option<String> {
         match &self.worker {
             Process::None if self.role == Role::Init => None,
@@ -44,7 +45,8 @@ impl Supervisor {
         }
     }
 
-    /// Starts a guardian where there was none. For a primary the operator waits, or those who use the resource.
+    /// Starts a worker where there was none. Starts are throttled, except for a primary, for which the operator or the
+    /// clients are waiting.
     pub(super) fn start_in_turn(&mut self, cx: &mut Context<'_>) {
         let at = match self.role {
             Role::Secondary | Role::Watchdog => cx.common.pace.starts.join(cx.now),
@@ -57,7 +59,7 @@ impl Supervisor {
         }
     }
 
-    /// The guardian has a process now; what is expected of it is expected from now on.
+    /// Records that the worker now has a process. Its deadlines count from this time.
     pub(crate) fn on_worker_started(&mut self, now: Instant) {
         self.latest.is_started = true;
         self.notice.listen(now);
@@ -68,17 +70,17 @@ impl Supervisor {
         }
     }
 
-    /// When the guardian is killed that begins to end now.
+    /// When to kill a worker that is asked to exit at `now`.
     fn ends_by(&self, now: Instant) -> Instant {
         now + end_budget(&self.latest.runs.settings(&self.settings))
     }
 
-    /// The settings with the limits that the guardian goes by: it may have a script of before.
+    /// The settings with the timeouts that the worker uses. It may still be using a previous script.
     pub(crate) fn script_settings(&self) -> Cow<'_, Resource> {
         self.worker().map_or(Cow::Borrowed(&self.settings), |_| self.latest.runs.settings(&self.settings))
     }
 
-    /// The settings with the script and the voters that are in force.
+    /// The settings with the script and the voter set that are in effect.
     pub(super) fn settings_for_worker(&self) -> Box<Resource> {
         let mut settings = Box::new(self.started().settings(&self.settings).into_owned());
         if let Some(before) = &self.next.voters {
@@ -100,7 +102,7 @@ impl Supervisor {
         }
     }
 
-    /// Starts the guardian of the role that this node has.
+    /// Starts the worker for the current role.
     fn run_worker(&mut self, cx: &mut Context<'_>) {
         let role = self.role;
         let changed_from = (self.told != role).then_some(self.told);
@@ -146,8 +148,8 @@ impl Supervisor {
         self.begin_tenure(cx, id, assignment);
     }
 
-    /// What a guardian has left running would not be found by the guardian that comes next, if any does. A secondary that is told to leave
-    /// stops it, and does nothing else.
+    /// Starts a cleanup worker for a leftover resource that the next worker, if any, would not detect. The cleanup
+    /// worker is a secondary that is asked to exit at once, so it only stops the resource.
     pub(super) fn start_last_worker(&mut self, cx: &mut Context<'_>, left: Started) {
         if self.leaving && self.ends.last_workers >= MAX_LAST_WORKERS {
             self.event(cx, Event::MayStillRun);
@@ -178,7 +180,7 @@ impl Supervisor {
         self.end_last_worker(cx, id, &alloc::format!("an earlier worker has left it running{more}"), false);
     }
 
-    /// Ends a guardian that another one follows. `successor`: the node that alone may have the lease next.
+    /// Asks a worker to exit that another worker will replace. `successor` is the node for which the lease is reserved.
     pub(super) fn end_worker(&mut self, cx: &mut Context<'_>, reason: &str, successor: Option<String>) {
         if let Process::Running(id) = self.worker {
             self.worker = Process::Ending { id, kill_at: Some(self.ends_by(cx.now)) };
@@ -186,7 +188,8 @@ impl Supervisor {
         }
     }
 
-    /// Ends a guardian that nobody follows who would stop what it leaves running. `goes_on`: that may go on, because it is paused.
+    /// Asks a worker to exit that has no successor to stop what it leaves running. `goes_on` means that the resource
+    /// may keep running because it is paused.
     pub(super) fn end_last_worker(&mut self, cx: &mut Context<'_>, id: WorkerId, reason: &str, goes_on: bool) {
         let kill_at = match self.worker {
             Process::Ending { kill_at, .. } => kill_at,
@@ -197,7 +200,7 @@ impl Supervisor {
     }
 }
 
-/// How long a guardian may take to end: `stop` and the check of its work as often as it tries, then what the script is told.
+/// How long a worker may take to exit: all attempts of `stop` with their `status` checks, then the notification hooks.
 pub(super) fn end_budget(settings: &Resource) -> Duration {
     let grace = TERM_GRACE + KILL_GRACE;
     let stop = settings.longest_stop() + settings.status_timeout + grace * 2 + LAST_STOP_PAUSE;

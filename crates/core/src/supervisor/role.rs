@@ -1,4 +1,4 @@
-//! The role of a resource on this node: how it is taken up, changes and is given up for good.
+//! The role of a resource on this node: its recovery at startup, role changes, reconfiguration, and leaving for good.
 
 use alloc::string::ToString;
 
@@ -22,8 +22,8 @@ use crate::timing::terms;
 use crate::types::{Role, State};
 
 impl Supervisor {
-    /// Takes up what was known before the start: a pause, as long as it lasts, with the role of that time; and what runs, with the primary that waits, or
-    /// without one.
+    /// Restores the state from before the daemon started: a pause that still lasts, with the role of that time, and a
+    /// running resource, with or without a waiting primary worker.
     pub(crate) fn take_up(&mut self, cx: &mut Context<'_>, earlier: Earlier) {
         let Earlier { pause: found, waiting, left, role } = if self.is_legacy() { Earlier::default() } else { earlier };
         let mut left = left.map(|left| left.runs);
@@ -36,7 +36,7 @@ impl Supervisor {
             if self.is_paused() {
                 self.event(cx, Event::Paused(self.peers.pause().told(cx.now)));
                 self.notes.too_long_at = Some(cx.now + TOO_LONG);
-                // What a pause that ends by itself keeps is kept until then.
+                // The votes of a timed pause stay pinned only until it ends.
                 let until = self.peers.pause().ends().map_or(FOR_EVER, |ends| ends + self.settings.lease);
                 self.lease_until = (kept && before == Role::Primary).then_some(until);
                 role = (before, RoleReason::Paused);
@@ -50,14 +50,14 @@ impl Supervisor {
         self.give_role(cx, role.0, role.1);
     }
 
-    /// Stops what an earlier guardian has left, unless the guardian of this role finds it by itself.
+    /// Stops a resource that an earlier worker left running, unless the worker for `role` will detect it by itself.
     fn end_leftover(&mut self, cx: &mut Context<'_>, left: Started, role: Role) {
         let looks = matches!(role, Role::Primary | Role::Secondary);
         if looks && left.exec == self.settings.exec {
             return;
         }
         if !looks {
-            // So that a `stop` that fails is tried again.
+            // This makes a failed `stop` be retried.
             self.told = Role::Primary;
         }
         self.event(cx, Event::LeftOver { runs: left.exec.to_string() });
@@ -65,22 +65,22 @@ impl Supervisor {
         self.start_worker(cx);
     }
 
-    /// Whether it has run here while the daemon was replaced.
+    /// Whether the resource kept running here while the daemon was replaced.
     pub(crate) const fn has_run_on(&self) -> bool {
         self.lease_until.is_some() || matches!(self.since, Some((_, RoleReason::RunsOn)))
     }
 
-    /// The resource runs here already: goes on with its guardian, and with its lease.
+    /// Adopts the waiting worker of a resource that is already running here, together with its lease.
     fn adopt(&mut self, cx: &mut Context<'_>, Waiting { permit, heritage, runs, is, state, .. }: Waiting) {
         let Permit { epoch, until, budget } = permit;
         (self.next.force, self.next.promised, self.next.adopted) =
             (heritage.is_forced, Some(budget), Some((is, state)));
-        // What was recorded of a pause may be over by now.
+        // This overrides the lease end from the pause record, which may be outdated.
         self.lease_until = Some(until).filter(|_| !heritage.is_forced);
         (self.told, self.told_before) = (Role::Primary, Role::Primary);
         self.count_as_before(cx.now, &heritage);
         self.runs_as_before = Some(runs).filter(|runs| runs.exec != self.settings.exec);
-        // Other voters or times take new votes, and a candidate gets those sooner than a holder.
+        // Changed voters or times need new votes, and a candidate gets those sooner than a holder.
         let settings = self.settings_for_worker();
         let terms = terms(&settings);
         let is_same = heritage.terms == Some(terms) && Voters::new(heritage.voters) == Voters::of(&settings);
@@ -92,12 +92,12 @@ impl Supervisor {
         if state == State::Run {
             self.put_off(cx, RESTART_GRACE);
         }
-        // It is on its way to nowhere.
+        // The worker was adopted, so there is nothing to start: free the start slot that `set_role` took.
         self.turn.end();
         self.exchange_unless_paused(cx);
     }
 
-    /// What runs is of another script than the file has.
+    /// Replaces the running script if the configuration has a different one, unless the resource is paused.
     pub(super) fn exchange_unless_paused(&mut self, cx: &mut Context<'_>) {
         if !self.is_paused() && self.runs_as_before.take().is_some() {
             self.event(cx, Event::Reconfigured { restart: true, after_pause: false });
@@ -105,7 +105,7 @@ impl Supervisor {
         }
     }
 
-    /// Changes the role. The guardian of the old role ends first.
+    /// Changes the role. The worker of the old role exits first.
     pub(crate) fn set_role(&mut self, cx: &mut Context<'_>, role: Role, reason: RoleReason) {
         if role == self.role || self.leaving {
             return;
@@ -117,7 +117,7 @@ impl Supervisor {
         self.next.has_held = reason.is_takeover() || reason == RoleReason::RunsOn;
         self.record_pause(cx);
         if role == Role::Secondary {
-            // They were about another primary, or about this node.
+            // The complaints were about another primary, or about this node.
             self.complaints.clear();
         }
         if role != Role::Primary {
@@ -128,7 +128,7 @@ impl Supervisor {
         }
         let successor = match &reason {
             RoleReason::YieldsTo { node, .. } => Some(node.clone()),
-            // The lease that was won is for the next guardian.
+            // The lease that was just won is for this node's next worker.
             _ if reason.is_takeover() => Some(self.peers.me().to_string()),
             _ => None,
         };
@@ -136,7 +136,7 @@ impl Supervisor {
         self.originals.iter_mut().for_each(|originals| originals.on_role(cx, &reason));
         self.gave_away = false;
         match self.worker {
-            // Nobody follows who would find what a secondary could not stop.
+            // No later worker would detect a resource that the secondary fails to stop.
             Process::Running(id) if matches!(role, Role::Init | Role::Watchdog) && self.previous == Role::Secondary => {
                 self.end_last_worker(cx, id, &reason.to_string(), false);
             }
@@ -146,9 +146,10 @@ impl Supervisor {
         }
     }
 
-    /// Ends what runs and starts nothing more: the daemon stops, or the resource has left the configuration.
+    /// Stops the resource and starts nothing more, because the daemon is shutting down or the resource was removed from
+    /// the configuration.
     ///
-    /// `comes_back`: a daemon will, so what is paused may go on.
+    /// `comes_back` means that a daemon will return, so a paused resource may keep running.
     pub(crate) fn leave(&mut self, cx: &mut Context<'_>, reason: &str, comes_back: bool) {
         (self.leaving, self.comes_back) = (true, comes_back);
         self.peers.set_leaving(true);
@@ -163,8 +164,10 @@ impl Supervisor {
         self.originals.iter_mut().for_each(|originals| originals.close_all(cx));
         match self.worker {
             Process::Running(id) | Process::Ending { id, .. } => {
-                // One that comes back without another daemon would have to be asked again. Where the voters of before still count, a third one could
-                // get the vote of this node when that is back, and win with it.
+                // With two nodes, announce the shutdown only if the daemon exits: a resource that returns under the
+                // same daemon would have to be asked for its vote again. Do not announce it while a larger previous
+                // voter set is active, because a third node could get this node's vote after its return and win with
+                // it.
                 let voters = self.voters_in_force().map_or(0, Voters::len);
                 if comes_back && !self.is_legacy() && is_pair(self.settings.nodes.len()) && is_pair(voters) {
                     let highest = self.next.highest.max(self.peers.voter().map_or(0, Voter::highest));
@@ -177,18 +180,18 @@ impl Supervisor {
         }
     }
 
-    /// Whether what runs here is stopped and started anew with these settings.
+    /// Whether these settings would restart the resource that runs here.
     pub(crate) fn is_restarted_by(&self, settings: &Resource) -> bool {
         self.runs_here() && !self.leaving && !self.is_paused() && *self.program() != settings.exec
     }
 
-    /// New settings; only a new script restarts what runs.
+    /// Applies new settings. Only a changed script restarts the resource.
     pub(crate) fn reconfigure(&mut self, cx: &mut Context<'_>, settings: Resource) {
         if outgrows_pair(self.settings.nodes.len(), settings.nodes.len()) {
             self.next.counts.tell(Voters::of(&settings).digest());
         }
         if core::mem::take(&mut self.leaving) {
-            // It had left the configuration, and its guardian has not ended yet.
+            // The resource was removed from the configuration and is back before its worker has exited.
             self.peers.set_leaving(false);
             let role = settings.role_on_start;
             self.peers.reconfigure(cx.now, &self.settings, &settings, self.next.highest);
@@ -220,7 +223,7 @@ impl Supervisor {
             self.event(cx, Event::Reconfigured { restart, after_pause: false });
         }
         if restart {
-            // Starts in vain say nothing of what is to be started now.
+            // Failed starts of the old script say nothing about the new one.
             self.hold_off_until = None;
         }
         if self.follow_file(cx) {
@@ -233,8 +236,8 @@ impl Supervisor {
         }
     }
 
-    /// The file makes a witness of a node, or a node of a witness; says whether it has got another role by that now. What runs is left where it is until
-    /// it is moved, and no role changes during a pause.
+    /// Applies a configuration change that turns this node into a witness or back. Returns whether the role changed
+    /// now. A primary keeps its role until the resource is moved, and no role changes during a pause.
     pub(super) fn follow_file(&mut self, cx: &mut Context<'_>) -> bool {
         let waits = self.is_paused() || self.switchover.is_some() || !self.is_settled();
         if waits || self.is_to_be_moved() || !core::mem::take(&mut self.is_to_follow_file) {
@@ -249,12 +252,12 @@ impl Supervisor {
         true
     }
 
-    /// It is primary, and the file has made a witness of it.
+    /// Whether this node is primary although the configuration has made it a witness.
     pub(crate) fn is_to_be_moved(&self) -> bool {
         self.is_to_follow_file && (self.role, self.settings.role_on_start) == (Role::Primary, Role::Watchdog)
     }
 
-    /// What is paused runs on as it is: another script would not find it.
+    /// Keeps the old script for a paused resource, because the new script would not detect it.
     fn note_program(&mut self, cx: &mut Context<'_>, runs: Option<Started>) {
         self.runs_as_before = runs.filter(|runs| runs.exec != self.settings.exec);
         if self.runs_as_before.is_some() {
@@ -262,12 +265,13 @@ impl Supervisor {
         }
     }
 
-    /// What runs here is of a configuration of before, because its `stop` has failed.
+    /// Whether the resource still uses a previous script because its `stop` failed.
     pub(crate) const fn could_not_exchange(&self) -> bool {
         self.runs_as_before.is_some() && !self.is_paused()
     }
 
-    /// A guardian has ended in order. What it could not stop stays in the care of the script that has started it: the new one would not find it.
+    /// Updates the script in use after a worker's orderly exit. A resource that could not be stopped keeps the script
+    /// that started it, because the new script would not detect it.
     pub(super) fn mind_exchange(&mut self) {
         let state = self.latest.state();
         let is_old = self.latest.runs.exec != self.settings.exec;
@@ -278,7 +282,7 @@ impl Supervisor {
         }
     }
 
-    /// What could not be stopped for a new script has stopped by now.
+    /// Switches to the new script once a resource that could not be stopped earlier has stopped.
     pub(super) fn finish_exchange(&mut self, cx: &mut Context<'_>) {
         let is_stopped = self.state() == Some(State::Stopped);
         if self.could_not_exchange() && self.role == Role::Secondary && is_stopped {
@@ -286,25 +290,26 @@ impl Supervisor {
         }
     }
 
-    /// What runs is stopped by the script that has started it, and started by that of the configuration.
+    /// Stops the resource with the script that started it, and starts it with the configured one.
     pub(super) fn exchange_program(&mut self, cx: &mut Context<'_>) {
         let Process::Running(id) = self.worker else { return };
         if self.role == Role::Primary && !self.is_legacy() {
-            // The votes stay here: it is started again by the new script.
+            // The votes stay with this node, which restarts the resource with the new script.
             let me = self.peers.me().to_string();
             self.end_worker(cx, "the configuration has a new exec", Some(me));
         } else {
-            // With the new script its successor would not find what the old one has started.
+            // The next worker uses the new script, and would not detect what the old one started.
             self.end_last_worker(cx, id, "the configuration has a new exec", false);
         }
     }
 
-    /// An operator answers for making this node primary without a majority.
+    /// Makes this node primary without a quorum, at the operator's risk.
     pub(crate) fn force(&mut self, cx: &mut Context<'_>, reason: RoleReason) {
         if self.leaving {
             return;
         }
-        // It would start nothing now, and beside that one as soon as they do not hear each other. Among originals no vote is needed.
+        // Do not force while another node runs the resource: this node would start nothing now, but run a second copy
+        // after a partition. Legacy mode needs no votes anyway.
         if self.is_legacy() || self.peers.runs_on_now(cx.now, &self.settings).is_some() {
             return self.give_role(cx, Role::Primary, reason);
         }

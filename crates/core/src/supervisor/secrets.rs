@@ -1,7 +1,8 @@
-//! Which of the other nodes have the secret of this one, while a new one is brought to one after the other.
+//! Key rotation: tracks which peers have this node's secret while a new secret is rolled out node by node.
 //!
-//! Decides how long the one before is good beside it: until every other node has called with the new one. Nothing of that is written down, so a daemon that is
-//! started anew has the secret of its file alone. No time ends it: a node that was forgotten would be cut off then, long after anybody thinks of it.
+//! The previous secret stays valid until every peer has connected with the new one. This state is not saved, so a
+//! restarted daemon has only the configured secret. There is no timeout, because it would cut off a forgotten node long
+//! after the change.
 
 use alloc::collections::BTreeMap;
 use alloc::string::{String, ToString};
@@ -10,22 +11,22 @@ use super::{Context, Supervisor};
 use crate::config::{Resource, Theirs};
 use crate::daemon::ids::ConnId;
 
-/// The other nodes that have not shown the secret of this one; what they have shown instead.
+/// The peers that have not yet presented this node's secret, and what they presented instead.
 #[derive(Debug, Default)]
 pub(super) struct Secrets(BTreeMap<String, Other>);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Other {
-    /// It has the one that was here before.
+    /// The peer has this node's previous secret.
     Former,
-    /// It has one that this node has not.
+    /// The peer has a secret that this node does not know.
     Unknown,
-    /// It had one that this node had not: that may be the one which this node has got since.
+    /// The peer had a secret unknown to this node. It may be the one that this node has loaded since.
     MayBeSame,
 }
 
 impl Secrets {
-    /// This node has got another secret. `is_back`: the one before the last.
+    /// Updates the state after this node's secret has changed. `is_back` means that it returned to its previous secret.
     fn change<'a>(&mut self, others: impl Iterator<Item = &'a String>, is_back: bool) {
         let before = core::mem::take(&mut self.0);
         self.0.extend(others.filter_map(|node| {
@@ -40,7 +41,7 @@ impl Secrets {
 }
 
 impl Supervisor {
-    /// New settings: the secret in force stays good beside a new one, as long as another node may have no other.
+    /// Adds the current secret to the new settings as the former one, as long as a peer may have no other.
     pub(crate) fn keep_former_secret(&mut self, next: &mut Resource) {
         let me = self.peers.me();
         let is_other = |node: &&String| *node != me;
@@ -53,7 +54,7 @@ impl Supervisor {
             new.former.clone_from(&old.former);
         } else {
             let is_back = old.former.as_ref() == Some(&new.secret);
-            // A new one that no other node has taken up was a mistake: what they have is still the one before it.
+            // A new secret that no peer has adopted was a mistake. The peers still have the one before it.
             let all_former =
                 next.nodes.iter().filter(is_other).all(|node| self.secrets.0.get(node) == Some(&Other::Former));
             let former = old.former.as_ref().filter(|_| all_former && !is_back);
@@ -64,23 +65,24 @@ impl Supervisor {
         new.former.take_if(|_| self.secrets.0.is_empty());
     }
 
-    /// A node has called, and proved to have the key.
+    /// Handles a peer that has connected and proved that it has a key.
     pub(crate) fn on_proved(&mut self, cx: &mut Context<'_>, conn: ConnId, theirs: Theirs) {
         let Some(node) = self.peers.node(conn) else { return };
         match theirs {
             Theirs::Same => _ = self.secrets.0.remove(node),
-            // One that has shown the new secret is done: somebody who has the old one alone may call in its name.
+            // A peer that has presented the new secret stays done. An attacker with only the old secret could connect
+            // under its name.
             Theirs::Former => _ = self.secrets.0.get_mut(node).map(|other| *other = Other::Former),
             Theirs::Unknown => _ = self.secrets.0.insert(node.to_string(), Other::Unknown),
         }
         let former = self.settings.key.as_mut().and_then(|key| key.former.take_if(|_| self.secrets.0.is_empty()));
-        // Its tenure calls the others again, and they learn that this node has the new one.
+        // The role machine reconnects, so the peers learn that this node has the new secret.
         if former.is_some() {
             self.update_tenure(cx);
         }
     }
 
-    /// Whether a node has shown to have another secret in its file than this one.
+    /// Whether `node` is known to have a different secret configured than this node.
     pub(crate) fn has_another_secret(&self, node: &str) -> bool {
         self.secrets.0.get(node).is_some_and(|other| *other != Other::MayBeSame)
     }
@@ -104,7 +106,7 @@ mod tests {
         bench.reload(lease_config(&["b", "c"], "", &key(secret)));
     }
 
-    /// Node a with the first secret, and b and c, which have called with it.
+    /// Node a with the first secret, after b and c have connected with it.
     fn bench() -> DaemonBench {
         let mut bench = DaemonBench::with_lease("", &key("first"));
         bench.set_role(Role::Secondary);
@@ -118,7 +120,7 @@ mod tests {
         bench.beat(conn, 1, State::Stopped, None);
     }
 
-    /// The secrets that are good for somebody who calls.
+    /// The secrets that a connecting peer may use.
     fn good(bench: &mut DaemonBench) -> Vec<String> {
         bench.take();
         let conn = bench.hello("b", DaemonBench::hello_of("b", Role::Secondary, 100));

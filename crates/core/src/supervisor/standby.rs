@@ -1,6 +1,7 @@
-//! How fit this node is to do its part when a primary fails: to give its vote, and as a secondary to take over.
+//! Predicts whether this node could vote, and as a secondary take over, if the primary failed now.
 //!
-//! Decides what is promised in `status` and `explain`, from what the machines know that would decide then; never whether a takeover takes place.
+//! The prediction appears in `status` and `explain` and is reported to the peers. It uses the same state as the real
+//! decision, but never decides whether a takeover happens.
 
 use alloc::format;
 use alloc::string::{String, ToString};
@@ -18,28 +19,28 @@ use crate::time::{Duration, Instant};
 use crate::timing;
 use crate::types::{Role, State};
 
-/// What the others are told of a `stop` that has failed: one of them may run the resource beside it.
+/// The text sent to peers after a failed `stop`, because one of them may start a second copy of the resource.
 const NOT_STOPPED: &str = "stop has failed, it may still run there";
 
 /// What a secondary would do if the primary failed now.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Standby {
-    /// It takes over after about this time.
+    /// The node would take over after about this time.
     Takes(Duration),
-    /// It takes over when this node is off, for which the fence script has been called so long ago.
+    /// The node takes over once the named node is fenced. The fence script has been running for the given time.
     Fences(String, Duration),
-    /// It does not, while the resource is paused.
+    /// No takeover while the resource is paused.
     Paused,
-    /// It does not before this time is over.
+    /// No takeover until this time has passed, for the given reason.
     Waits(Duration, Reason<NoTakeover>),
-    /// It cannot: the votes that are left without the primary make no majority.
+    /// No takeover, because the votes without the primary's do not form a quorum.
     LacksVotes(Reason<NoTakeover>),
-    /// It cannot, for another reason.
+    /// No takeover, for another reason.
     Cannot(Reason<NoTakeover>),
 }
 
 impl Standby {
-    /// The words of `status`.
+    /// The text for `status`.
     pub(crate) fn in_words(&self) -> String {
         match self {
             Self::Takes(after) => format!("would take over in about {:.1} s", after.as_secs_f64()),
@@ -67,7 +68,7 @@ impl Standby {
     }
 }
 
-/// What the other nodes are told of this one.
+/// The readiness that this node reports to its peers.
 pub(crate) fn unfit(now: Instant, supervisor: &Supervisor) -> Unfit {
     let script = supervisor.latest_failures();
     let not_stopped = supervisor.may_still_run().then_some(NOT_STOPPED);
@@ -84,13 +85,13 @@ pub(crate) fn unfit(now: Instant, supervisor: &Supervisor) -> Unfit {
     }
 }
 
-/// Whether it has the votes when the primary gives the resource up, and its own vote with it. So it is of two hosts without a fence script, and of three
-/// while one is away.
+/// Whether this node would take over if the primary gave up and made its vote available. This is the case with two
+/// hosts without a fence script, and with three while one is away.
 fn follows_a_release(now: Instant, supervisor: &Supervisor) -> bool {
     supervisor.takes_over() && why_keep_lease(now, supervisor).is_none()
 }
 
-/// What this node would do; nothing where it is no secondary.
+/// The takeover outlook of this node; `None` unless it is a secondary in lease mode.
 pub(crate) fn standby(now: Instant, supervisor: &Supervisor) -> Option<Standby> {
     if supervisor.role() != Role::Secondary || supervisor.is_legacy() {
         return None;
@@ -140,7 +141,8 @@ pub(crate) fn standby(now: Instant, supervisor: &Supervisor) -> Option<Standby> 
     if let Some((node, called)) = fence.under_way() {
         return Some(Standby::Fences(node.to_string(), now.since(called)));
     }
-    // Of two nodes a dead one is turned off first, which takes time in which somebody looks.
+    // With two nodes, a dead peer is fenced first. That takes long enough for an operator to see it, so subtract the
+    // silence so far.
     let me = supervisor.peers().me();
     let other = settings.nodes.iter().find(|node| *node != me && is_fenced_pair(settings));
     let silent = other.and_then(|other| fence.silent_for(now, other)).filter(|silent| *silent >= settings.lease);
@@ -148,7 +150,8 @@ pub(crate) fn standby(now: Instant, supervisor: &Supervisor) -> Option<Standby> 
     Some(Standby::Takes((timing::takeover(settings) + longer).saturating_sub(silent.unwrap_or_default())))
 }
 
-/// A holder that is heard is not fenced, and gives nothing back that may still run.
+/// The holder, if its `stop` has failed and the vote is pinned to it. A holder that is heard is not fenced, and
+/// releases nothing while the resource may run.
 fn kept_for_a_failed_stop(now: Instant, supervisor: &Supervisor) -> Option<&str> {
     let holder = supervisor.peers().bound(now).filter(|bound| bound.kept)?.holder;
     matches!(supervisor.peers().state_on(holder), Some((_, State::Failed))).then_some(holder)
@@ -168,7 +171,7 @@ fn why_holds_off(now: Instant, supervisor: &Supervisor) -> Reason<NoTakeover> {
     }
 }
 
-/// Why the votes that are left without the primary make no majority.
+/// Why the votes without the primary's do not form a quorum.
 fn too_few_votes(now: Instant, supervisor: &Supervisor, lease: &Members) -> Option<String> {
     let peers = supervisor.peers();
     let holder = peers.bound(now).map(|bound| bound.holder).filter(|holder| *holder != peers.me());
@@ -176,24 +179,25 @@ fn too_few_votes(now: Instant, supervisor: &Supervisor, lease: &Members) -> Opti
     why_no_majority(now, supervisor, lease, primary)
 }
 
-/// Why nobody could win the lease if this node gave it back.
+/// Why no node could win the lease if this node released it.
 pub(super) fn why_keep_lease(now: Instant, supervisor: &Supervisor) -> Option<String> {
     let lease = supervisor.members()?;
     why_no_majority(now, supervisor, lease, None).map(|why| format!("no other node would get the lease: {why}"))
 }
 
-/// What is said of a vote that is kept for a holder as a rule: it is free when that one has been fenced.
+/// The refusal text for a vote that is pinned to `holder` by default. Such a vote becomes free when the holder is
+/// fenced.
 fn kept_as_required(settings: &Resource, holder: &str) -> Option<Reason<NoVote>> {
     keeps_votes(settings).then(|| Reason::kept_for(holder))
 }
 
-/// Why the votes of all but `primary` make no majority.
+/// Why the votes of all nodes except `primary` do not form a quorum.
 fn why_no_majority(now: Instant, supervisor: &Supervisor, lease: &Members, primary: Option<&str>) -> Option<String> {
     let (peers, settings) = (supervisor.peers(), supervisor.settings());
-    // Not by way of the voters, which cost a digest: this is asked at every beat of another node.
+    // Avoid building the voter set, which computes a digest. This runs at every heartbeat of a peer.
     let (of, needed) = (settings.nodes.len(), settings.nodes.len() / 2 + 1);
     let counts = |node: &str| primary != Some(node);
-    // They are free when it is fenced, and when it gives them back.
+    // Pinned votes become free when the holder is fenced or releases them.
     let holder = primary.or_else(|| Some(peers.bound(now)?.holder));
     let kept = holder.and_then(|holder| kept_as_required(settings, holder));
     let is_lost = |why: &&Reason<NoVote>| kept.as_ref() != Some(why);
@@ -203,7 +207,7 @@ fn why_no_majority(now: Instant, supervisor: &Supervisor, lease: &Members, prima
         .filter_map(|(node, unfit)| Some(format!("{node}: {}", unfit.vote.as_ref().filter(is_lost)?)))
         .collect();
     lost.extend(peers.why_no_vote(now, true).filter(|why| is_lost(&why)).map(|why| format!("{}: {why}", peers.me())));
-    // Of two nodes the one that is fenced is stood in for.
+    // With two nodes, the vote of a fenced peer is assumed.
     if lost.is_empty() && is_fenced_pair(settings) {
         let why = supervisor.why_not_fence_partner()?;
         return Some(format!("{why}. If it is off for certain: hastmonctl role --force primary {}", settings.name));
@@ -215,7 +219,8 @@ fn why_no_majority(now: Instant, supervisor: &Supervisor, lease: &Members, prima
     if left >= needed {
         return None;
     }
-    // Why is told of nodes that hear this one by settings of before alone: a file differs, and nothing shows that elsewhere.
+    // Give the reason for peers that are connected only under previous settings. Their configuration differs, and
+    // nothing else shows that.
     lost.extend(lease.unreached(settings).filter(|(node, _)| counts(node)).map(|(node, why)| {
         match lease.is_connected(&node) {
             true => format!("{node}: {why}"),

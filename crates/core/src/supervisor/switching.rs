@@ -1,4 +1,4 @@
-//! Switchovers of one resource: from this node, and to it.
+//! Switchovers of one resource, both from this node and to it.
 
 use alloc::string::{String, ToString};
 
@@ -14,11 +14,12 @@ use crate::types::{Role, State};
 use crate::wire::reply::SwitchoverReply;
 
 impl Supervisor {
-    /// An operator wants the resource on another node, or on this one; answered when it is there, or why it is not.
+    /// Starts a switchover that an operator requested, to another node or to this one. The reply is sent when it has
+    /// succeeded or failed.
     pub(crate) fn switch_over(&mut self, cx: &mut Context<'_>, conn: ConnId, to: Option<String>) {
         let is_here = to.as_deref() == Some(self.peers.me());
         if is_here && self.role == Role::Secondary && matches!(self.worker, Process::Pausing(_)) {
-            // The guardians of many standbys begin in turn, and the operator waits for this one.
+            // Workers of standbys start throttled, but the operator is waiting for this one.
             self.start_worker(cx);
         }
         match self.begin_switchover(cx.now, conn, is_here) {
@@ -46,7 +47,7 @@ impl Supervisor {
                 let from = from.ok_or_else(|| {
                     alloc::format!("no primary is connected: hastmonctl explain {}", self.settings.name)
                 })?;
-                // Whatever its own starts came to: the operator wants it here.
+                // Ignore earlier failed starts: the operator wants the resource here.
                 self.hold_off_until = None;
                 Ok(switchover.coming_from(from))
             }
@@ -54,7 +55,7 @@ impl Supervisor {
         }
     }
 
-    /// What keeps a resource where it is, whatever role this node has.
+    /// Checks the conditions for a switchover that apply in every role.
     pub(super) fn may_switch(&self, now: Instant) -> Result<(), String> {
         if self.is_legacy() {
             return Err("among hastmon 0.3 (--legacy-peers) there is no lease to hand over".to_string());
@@ -68,12 +69,12 @@ impl Supervisor {
         Ok(())
     }
 
-    /// Whether a switchover is under way, as far as this node knows.
+    /// Whether a switchover is in progress, as far as this node knows.
     pub(crate) fn is_switching(&self, now: Instant) -> bool {
         self.switchover.is_some() || self.wanted_by.is_some_and(|(_, until)| now < until)
     }
 
-    /// Why the tenure cannot hand over.
+    /// Checks whether this node can hand the resource over.
     pub(super) fn may_hand_over(&self, now: Instant) -> Result<(), String> {
         self.may_switch(now)?;
         match (self.role, &self.worker) {
@@ -94,7 +95,7 @@ impl Supervisor {
         }
     }
 
-    /// An operator wants the resource on another node, and has asked there.
+    /// Handles a peer's handover request. An operator asked for the switchover on that peer.
     pub(super) fn on_wanted(&mut self, cx: &mut Context<'_>, conn: ConnId, node: String) {
         match self.may_hand_over(cx.now) {
             Ok(()) => {
@@ -105,7 +106,7 @@ impl Supervisor {
         }
     }
 
-    /// The tenure cannot hand over.
+    /// Reports to the requester that this node cannot hand the resource over.
     pub(crate) fn on_hand_over_refused(&mut self, cx: &mut Context<'_>, why: String) {
         if let Some((conn, until)) = self.wanted_by.take()
             && cx.now < until
@@ -116,7 +117,8 @@ impl Supervisor {
         }
     }
 
-    /// A primary's tenure has ended. If it was to hand over and has not, nobody else will.
+    /// Fails a requested handover if the primary's worker has exited without completing it. Nothing else would complete
+    /// it.
     pub(super) fn mind_hand_over_cut_short(&mut self, cx: &mut Context<'_>, exit: &WorkerExit) {
         let has_handed_over = matches!(exit, WorkerExit::Farewell(Farewell::HandedOver(_))) && self.is_settled();
         let is_from_here = |switchover: &Switchover| switchover.from().is_none() && switchover.to().is_none();
@@ -142,7 +144,7 @@ impl Supervisor {
             return;
         }
         let lease = self.latest.members();
-        // A firewall may keep the calls of the new primary from this node, which hears of it by its answers alone then.
+        // A firewall may block connections from the new primary. This node then learns of it only from its replies.
         let answers = lease.and_then(|lease| lease.primary_answered()).map(|(_, node)| node);
         let answers = |to| (answers == Some(to)).then_some((Role::Primary, State::Run));
         let there = switchover.to().and_then(|to| answers(to).or_else(|| self.peers.state_on(to)));

@@ -1,9 +1,9 @@
-//! A switchover that an operator has asked for, as the node sees it where that was: the one that gives the resource up, or the one that gets
-//! it. Each step with its time.
-//! It is the end of a primary's tenure with a successor (tenure/handover.rs), whom the release names. One to the node that asks begins there: its tenure
-//! says `Said::Fetch` to the primary's daemon, which hands it over.
+//! Tracks the steps of a switchover and their durations, on the node where the operator requested it: either the old or
+//! the new primary. Decides when and what to reply to the operator.
 //!
-//! Decides when to answer the operator, and what.
+//! In a switchover, the primary stops the resource and names a successor in its release (`role/handover.rs`). If the
+//! operator asks on the target node, that node's role machine sends `Said::Fetch` to the primary's daemon, which then
+//! hands over.
 
 use alloc::format;
 use alloc::string::{String, ToString};
@@ -17,7 +17,7 @@ use crate::time::{Duration, Instant};
 use crate::types::{Role, State};
 use crate::wire::reply::SwitchoverReply;
 
-/// What all scripts together may take, and this much more: then the operator is told how far it came.
+/// The time allowed beyond the script timeouts. After that, the operator is told how far the switchover got.
 const PATIENCE: Duration = Duration::from_secs(10);
 
 #[derive(Debug)]
@@ -27,9 +27,10 @@ pub(crate) struct Switchover {
     deadline: Instant,
     last: Instant,
     to: Option<String>,
-    /// This node gets it, from that one.
+    /// The current primary, if the resource is moving to this node.
     from: Option<String>,
-    /// It was seen in another state than stopped since this began: otherwise nothing was stopped for it.
+    /// The resource was seen in a state other than stopped since the switchover began. Otherwise the switchover stopped
+    /// nothing.
     has_run: bool,
     is_stopped: bool,
     is_released: bool,
@@ -55,12 +56,12 @@ impl Switchover {
         }
     }
 
-    /// The resource is to come here, from this node.
+    /// Marks this as a switchover to this node, from the node `from`.
     pub(crate) fn coming_from(self, from: String) -> Self {
         Self { from: Some(from), ..self }
     }
 
-    /// The node from which it is to come here.
+    /// The current primary, if the resource is moving to this node.
     pub(crate) fn from(&self) -> Option<&str> {
         self.from.as_deref()
     }
@@ -69,7 +70,7 @@ impl Switchover {
         self.deadline
     }
 
-    /// Where the resource goes, once that is decided.
+    /// The target node, once it has been chosen.
     pub(crate) fn to(&self) -> Option<&str> {
         self.to.as_deref()
     }
@@ -79,7 +80,7 @@ impl Switchover {
         self.last = now;
     }
 
-    /// The tenure has stopped the resource and given the lease back.
+    /// Records that the role machine has stopped the resource and released the lease.
     pub(crate) fn on_released(&mut self, now: Instant, to: &str) {
         if !core::mem::replace(&mut self.is_stopped, true) {
             self.step(now, "stopped here".to_string());
@@ -88,7 +89,7 @@ impl Switchover {
         self.to = Some(to.to_string());
     }
 
-    /// The primary has given the lease back for this node.
+    /// Records that the primary has released the lease with this node as successor.
     pub(crate) fn on_released_to_us(&mut self, now: Instant) {
         if let Some(from) = self.from.clone().filter(|_| !self.is_released) {
             self.note_stopped_on(now, &from);
@@ -103,8 +104,9 @@ impl Switchover {
         }
     }
 
-    /// Looks how far it is when the resource is to come here: `role` and `here` are those of this node, `there` is the state where it was;
-    /// `runs_on`: another node runs it. The answer, when it is over.
+    /// Updates the progress of a switchover to this node, and returns the reply once it is over. `role` and `here`
+    /// describe this node, `there` is the state on the old primary, and `runs_on` is another node that runs the
+    /// resource.
     pub(crate) fn look_here(
         &mut self,
         now: Instant,
@@ -126,7 +128,7 @@ impl Switchover {
         }
         if role == Role::Primary {
             if !self.is_stopped {
-                // Nobody knows since when it does not run: all of that time counts as an interruption.
+                // The time at which the resource stopped is unknown, so the whole wait counts as downtime.
                 (self.is_stopped, self.is_released) = (true, true);
                 self.steps.push((format!("asked {from}"), Duration::ZERO));
                 self.step(now, format!("{from} was not heard to stop it, and has lost the lease"));
@@ -152,7 +154,7 @@ impl Switchover {
         })
     }
 
-    /// `stop` has failed where the resource ran: the other node does not get it, and is not to blame. `last`: what it came to.
+    /// The reply after `stop` failed on this node, which is not the target's fault. `last` is the last failure.
     pub(crate) fn not_stopped(&mut self, now: Instant, here: &str, to: &str, last: Option<&Failure>) -> Action {
         self.step(now, "stop has failed here".to_string());
         let last = last.map_or(String::new(), |failure| format!(" ({})", failure.with_last_line()));
@@ -161,7 +163,7 @@ impl Switchover {
         )))
     }
 
-    /// It does not take place.
+    /// The reply for a refused switchover.
     pub(crate) fn refused(self, why: String) -> Action {
         Action::Reply {
             conn: self.conn,
@@ -170,8 +172,9 @@ impl Switchover {
         }
     }
 
-    /// Looks how far it is: `role` and `here` are those of this node, `there` those of the other one;
-    /// `elsewhere`: a third node runs it; `unfit`: why the other one would not take it now. The answer, when it is over.
+    /// Updates the progress of a switchover from this node, and returns the reply once it is over. `role` and `here`
+    /// describe this node, and `there` the target. `elsewhere` is a third node that runs the resource, and `unfit` is
+    /// why the target would not take over now.
     pub(crate) fn look(
         &mut self,
         now: Instant,

@@ -1,4 +1,4 @@
-//! The wish to take over: what a secondary makes of complaints and of silence, and what keeps it.
+//! Decides whether a secondary takes over, based on complaints and silence, and what prevents it.
 
 use alloc::string::String;
 
@@ -14,28 +14,30 @@ use crate::time::{Duration, Instant};
 use crate::timing::complaints_needed;
 use crate::types::Role;
 
-/// What a node makes of the silence of primaries, or among originals of the complaints: what it does, and what it says of that.
+/// How close this node is to a takeover, given the primary's silence or, in legacy mode, the complaints. Used for both
+/// the decision and the reports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Wish {
-    /// Only a secondary takes over.
+    /// This node is not a secondary, and only a secondary takes over.
     NotSecondary,
-    /// An operator has to tell it (`auto_takeover off`).
+    /// A takeover needs an operator (`auto_takeover off`).
     Manual,
-    /// Among originals: so many more complaints within the interval.
+    /// Legacy mode: the number of further complaints needed within the interval.
     Needs(u32),
-    /// With the lease: so much more silence.
+    /// Lease mode: the time left until the primary counts as silent.
     Listens(Duration),
-    /// There is enough of it, but something else keeps it.
+    /// Something else keeps this node secondary.
     Stays(StaysSecondary),
-    /// It takes over when it has its turn.
+    /// The node takes over once it gets a start slot.
     WaitsForTurn,
-    /// It takes over: with the lease, it stands for it.
+    /// The node takes over now. In lease mode, it campaigns for the lease.
     Stands,
 }
 
 impl Supervisor {
-    /// A watchdog complains. **Among originals the decision to take over is made here**: a secondary without a connection from a primary that has
-    /// heard more than `complaint_count` complaints, none older than `complaint_interval`, becomes primary. With the lease they are only told.
+    /// Handles a complaint from a witness. **In legacy mode, the takeover is decided here**: a secondary without a
+    /// connection from a primary becomes primary after more than `complaint_count` complaints within
+    /// `complaint_interval`. In lease mode, complaints are only reported.
     pub(crate) fn on_complaint(&mut self, cx: &mut Context<'_>, from: String) {
         self.complaints.add(cx.now);
         if self.role != Role::Secondary {
@@ -57,7 +59,7 @@ impl Supervisor {
         }
     }
 
-    /// What the silence, or the complaints that were heard, come to.
+    /// The takeover status that follows from the silence or the complaints.
     pub(crate) fn wish(&self, now: Instant) -> Wish {
         if self.role != Role::Secondary {
             return Wish::NotSecondary;
@@ -72,7 +74,7 @@ impl Supervisor {
         }
     }
 
-    /// The complaints or the silence that a takeover still lacks.
+    /// The complaints or the silence still needed for a takeover; `None` if there is enough.
     pub(super) fn lacks(&self, now: Instant) -> Option<Wish> {
         if self.is_legacy() {
             let missing = complaints_needed(&self.settings).saturating_sub(self.complaints(now));
@@ -81,14 +83,15 @@ impl Supervisor {
         (now < self.silent_at()).then(|| Wish::Listens(self.silent_at().since(now)))
     }
 
-    /// Complaints about a primary that was connected say that it did not run the resource (yet), not that it is dead: a slow start must not
-    /// count as one. Only those of the last heartbeat may already be about its death, which a silent connection shows late.
+    /// Drops the complaints received while the primary was connected. They meant that it was not yet running the
+    /// resource, and a slow start must not count as a failure. Those of the last heartbeat stay: they may concern its
+    /// death, which a silent connection reveals late.
     pub(super) fn forget_early_complaints(&mut self, now: Instant) {
         let heartbeat = self.settings.heartbeat_interval;
         self.complaints.forget_before(now - (heartbeat + heartbeat / 8));
     }
 
-    /// A secondary that has won the lease becomes primary.
+    /// Makes a secondary that has won the lease primary, unless something now prevents that.
     pub(super) fn mind_victory(&mut self, cx: &mut Context<'_>) {
         let Some(grant) = self.tenure().and_then(Tenure::won) else { return };
         if self.why_stay_secondary(cx.now).is_some() {
@@ -126,7 +129,7 @@ impl Supervisor {
         self.next.network.fault.as_deref()
     }
 
-    /// What keeps a secondary from standing, however many complain.
+    /// What prevents a secondary from campaigning, regardless of complaints.
     pub(crate) fn why_stay_secondary(&self, now: Instant) -> Option<StaysSecondary> {
         if self.is_paused() {
             return Some(StaysSecondary::Paused);
@@ -147,13 +150,14 @@ impl Supervisor {
         self.holds_off(now).filter(|_| !self.is_last(now)).map(StaysSecondary::HoldsOff)
     }
 
-    /// Nobody else is there who could run the resource, or may do so: holding off would leave it to nobody.
+    /// Whether no other node that could run the resource is heard. Holding off would then leave the resource running
+    /// nowhere.
     fn is_last(&self, now: Instant) -> bool {
         let may_run = |word: &Word| matches!(word.role, Role::Primary | Role::Secondary) && word.silent_for.is_none();
         !self.is_legacy() && now >= self.silent_at() && !self.peers.words(now, &self.settings).values().any(may_run)
     }
 
-    /// For how long this node does not take over, because its own starts have failed.
+    /// The remaining time for which this node does not take over, because its own starts have failed.
     pub(crate) fn holds_off(&self, now: Instant) -> Option<Duration> {
         self.hold_off_until.filter(|until| now < *until).map(|until| until.since(now))
     }

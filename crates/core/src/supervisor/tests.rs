@@ -1,4 +1,4 @@
-//! The main daemon's side of one resource on a virtual clock: heartbeat 1 s, complaint_count 3, timeout 2 s, priority 100.
+//! Tests of one resource's supervisor on a virtual clock: heartbeat 1 s, complaint_count 3, timeout 2 s, priority 100.
 
 use super::ends::RESTART_PAUSE;
 use super::*;
@@ -24,7 +24,7 @@ const IS_INIT: &str = "Remote node acts as init for the resource and not as seco
 const IS_WATCHDOG: &str = "Remote node acts as watchdog for the resource and not as secondary.";
 const IS_BETTER: &str = "Remote node acts as primary with higher priority (prioty number 100).";
 
-/// In this role, with a worker that runs and has told the script.
+/// A daemon in `role`, whose worker runs and has announced the role to the script.
 fn daemon(role: Role) -> DaemonBench {
     daemon_with(role, "")
 }
@@ -38,7 +38,7 @@ fn daemon_with(role: Role, settings: &str) -> DaemonBench {
     bench
 }
 
-/// Reaches the role by way of another one.
+/// A daemon that has changed from the role `previous` to `role`.
 fn daemon_after(previous: Role, role: Role) -> DaemonBench {
     let mut bench = daemon(previous);
     bench.set_role(role);

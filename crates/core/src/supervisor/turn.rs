@@ -1,8 +1,10 @@
-//! The turn of one resource (see `turns.rs`): what it wants one for, what it does with it, and when it is over.
+//! The start slot of one resource (see `scheduler/start_queue.rs`): when it needs a slot, what it does with it, and
+//! when the slot is freed.
 //!
-//! A turn is wanted for what leads to `start` and can wait: a takeover, and the role primary where it is taken up anew. Whoever waits is
-//! secondary meanwhile, with a tenure that checks and stops: it holds no lease, and what runs elsewhere runs on. Nothing waits that runs
-//! already or may, that an operator forces, or that another node has handed over. Leases, stops and votes know nothing of turns.
+//! A slot is needed for actions that lead to `start` and can wait: a takeover, and newly taking the primary role. A
+//! waiting resource is a secondary whose role machine checks and stops it. It holds no lease, and a copy on another
+//! node keeps running. A resource does not wait if it is or may be running, is forced by an operator, or was handed
+//! over. Leases, stops and votes do not depend on slots.
 
 use alloc::string::String;
 use core::cmp::Reverse;
@@ -24,13 +26,13 @@ const DEFER_BEATS: u32 = 5;
 #[derive(Debug, Default)]
 pub(super) struct Turn {
     is: Is,
-    /// It is to be primary.
+    /// Set if the node becomes primary once it has a slot.
     primary: Option<ToBePrimary>,
     /// When to check again whether it may take up that role.
     check_at: Option<Instant>,
-    /// Turns that ended without the lease, since it had another role or heard a primary.
+    /// The number of slots that ended without the lease, since the role last changed or a primary was heard.
     in_vain: u32,
-    /// It has been told that it waits.
+    /// The wait has been logged.
     is_told: bool,
 }
 
@@ -38,16 +40,16 @@ pub(super) struct Turn {
 enum Is {
     #[default]
     Idle,
-    /// `released`: the lease was given back, so it takes no complaints.
+    /// Queued. `released` means that the lease was released, so no complaints or silence are needed.
     Waits { released: bool },
-    /// Over at this time, whatever has come of it: a `start` that hangs must not hold up all others.
+    /// The slot ends at `until` whatever the outcome, so that a hanging `start` does not block all others.
     Taken { until: Instant },
 }
 
 #[derive(Debug)]
 struct ToBePrimary {
     reason: RoleReason,
-    /// The role before it began to wait.
+    /// The role before the wait began.
     before: Role,
     /// Set if it had the role and gave it up as ineligible.
     not_before: Option<Instant>,
@@ -62,7 +64,7 @@ impl Turn {
         }
     }
 
-    /// It is over, or wanted no more.
+    /// Frees the slot, or leaves the queue.
     pub(super) const fn end(&mut self) {
         self.is = Is::Idle;
         self.is_told = false;
@@ -70,7 +72,7 @@ impl Turn {
 }
 
 impl Supervisor {
-    /// Where it stands with its turn.
+    /// The resource's state in the start queue.
     pub(crate) const fn stage(&self) -> Stage {
         match self.turn.is {
             Is::Idle => Stage::Idle,
@@ -85,12 +87,13 @@ impl Supervisor {
         matches!(self.turn.is, Is::Waits { .. })
     }
 
-    /// It is to be primary, not because it takes over, as soon as it has its turn.
+    /// Whether this node was given the primary role, as opposed to taking over, and is waiting for a slot.
     pub(crate) const fn is_to_be_primary(&self) -> bool {
         self.turn.primary.is_some()
     }
 
-    /// The operator, or the configuration, gives it this role. That of the primary is taken up when it has its turn.
+    /// Assigns a role from the operator or the configuration. The primary role takes effect only once a start slot is
+    /// available.
     pub(crate) fn give_role(&mut self, cx: &mut Context<'_>, role: Role, reason: RoleReason) {
         self.turn.primary = None;
         let is_new = role == Role::Primary && self.role != Role::Primary;
@@ -137,7 +140,7 @@ impl Supervisor {
         self.turn.primary.is_some() && self.why_primary_deferred(now).is_none()
     }
 
-    /// The role has changed.
+    /// Resets the start slot and the failure detector after a role change.
     pub(super) fn note_role(&mut self, now: Instant) {
         self.turn = Turn::default();
         self.notice.begin(now);
@@ -146,7 +149,8 @@ impl Supervisor {
         }
     }
 
-    /// A secondary shall take over, as soon as it has its turn. A primary that waits for votes has had its own.
+    /// Requests a takeover. A secondary first waits for a start slot. A primary that waits for votes has already had
+    /// one.
     pub(super) fn take_over(&mut self, cx: &mut Context<'_>, released: bool) {
         match self.turn.is {
             Is::Idle | Is::Waits { .. } if self.role == Role::Secondary => {
@@ -158,7 +162,7 @@ impl Supervisor {
         }
     }
 
-    /// It was asked to take over, and does not wait.
+    /// Starts a takeover without queueing for a start slot.
     pub(super) fn take_over_now(&mut self, cx: &mut Context<'_>) {
         if self.role == Role::Secondary {
             self.turn.is = Is::Taken { until: cx.now + timing::turn_to_win(&self.settings) };
@@ -166,7 +170,8 @@ impl Supervisor {
         self.stand(cx);
     }
 
-    /// With the lease, only a majority of votes makes a primary: the tenure asks for them when they are free. Without it, complaints are enough.
+    /// Campaigns. In lease mode only a quorum makes a primary, and the role machine requests the votes once they are
+    /// free. In legacy mode the complaints are enough.
     fn stand(&mut self, cx: &mut Context<'_>) {
         if self.is_legacy() {
             let complaints = self.complaints(cx.now);
@@ -179,7 +184,7 @@ impl Supervisor {
         }
     }
 
-    /// Its turn has come.
+    /// Handles the grant of a start slot.
     pub(crate) fn on_turn(&mut self, cx: &mut Context<'_>) {
         self.mind_turn(cx.now);
         if !self.waits_for_turn() {
@@ -195,22 +200,22 @@ impl Supervisor {
         }
     }
 
-    /// Its turn has not come yet; `why`, in words.
+    /// Handles the resource being queued; `why` is the reason to log.
     pub(crate) fn on_no_turn(&mut self, cx: &mut Context<'_>, why: String) {
-        // A reload looks at all anew.
+        // A reload re-evaluates all resources, so this may be called again.
         if !self.waits_for_turn() || core::mem::replace(&mut self.turn.is_told, true) {
             return;
         }
         self.event(cx, Event::StartWaits { why });
         if self.role != Role::Secondary {
-            // What runs here without a lease must be found and stopped, however long it waits.
+            // A resource that runs here without a lease must be detected and stopped, however long the wait lasts.
             let turn = core::mem::take(&mut self.turn);
             self.set_role(cx, Role::Secondary, RoleReason::WaitsForTurn);
             self.turn = turn;
         }
     }
 
-    /// Whether it still wants the turn for which it waits, and whether the turn that it has is over.
+    /// Checks whether the resource still needs the slot that it waits for, and whether a slot that it holds has ended.
     pub(super) fn mind_turn(&mut self, now: Instant) {
         if self.turn.in_vain > 0 && self.why_stay_secondary(now) == Some(StaysSecondary::Connected) {
             self.turn.in_vain = 0;
@@ -239,16 +244,17 @@ impl Supervisor {
         self.role == Role::Secondary && can_stand && wants && self.why_stay_secondary(now).is_none()
     }
 
-    /// A primary has had the time to win, and a node turns it away: as a rule the files there lack it. One that only waits for the other nodes to be
-    /// up keeps its turn, or all would start at once then.
+    /// Whether a primary has had time to win but a peer refuses its session, usually because the resource is not
+    /// configured there. A primary that only waits for the other nodes to come up keeps its slot, or all resources
+    /// would then start at once.
     fn asks_in_vain(&self, now: Instant) -> bool {
         let is_late = self.since.as_ref().is_some_and(|(at, _)| now.since(*at) >= timing::turn_to_win(&self.settings));
         let is_refused = |node: &String| self.members().is_some_and(|lease| lease.is_refused_by(&self.settings, node));
         is_late && self.lease_until.is_none() && self.settings.nodes.iter().any(is_refused)
     }
 
-    /// It runs, or its `start` has failed, or it takes nothing over any more. A `start` that has failed is tried again without a turn, one
-    /// heartbeat later.
+    /// Whether the slot can be freed: the resource runs, its `start` has failed, or the takeover is off. A failed
+    /// `start` is retried one heartbeat later without a slot.
     fn is_turn_over(&self, now: Instant) -> bool {
         let tenure = self.tenure().filter(|_| self.latest.acts_as_primary);
         match self.role {

@@ -1,7 +1,7 @@
-//! A watchdog: it complains at each heartbeat at which no primary runs the resource. Decides when, and counts the complaints.
+//! The witness role: complains at each heartbeat in which no primary runs the resource, and counts the complaints.
 //!
-//! A secondary waits for a node that holds the lease (`notice.rs`); a watchdog also complains of one that holds it and runs nothing. Among originals
-//! the tenure polls.
+//! A secondary waits for any node that holds the lease (`detect.rs`). A witness also complains about a holder that does
+//! not run the resource. In legacy mode, the role machine polls instead.
 
 use super::{Context, Supervisor};
 use crate::event::Event;
@@ -12,15 +12,15 @@ use crate::types::Role;
 
 #[derive(Debug, Default)]
 pub(super) struct Watch {
-    /// The beginning of the silence. `None` until the tenure has begun.
+    /// The start of the silence; `None` until the role machine has started.
     since: Option<Instant>,
-    /// Heartbeats of the silence that were complained of.
+    /// The number of silent heartbeats for which a complaint was sent.
     complained: u32,
-    /// A primary that runs the resource beats to this node. Nobody need ask then.
+    /// A primary that runs the resource sends heartbeats to this node, so no polling is needed.
     pub(super) is_heard: bool,
-    /// The last time that a primary has answered the tenure that it runs the resource.
+    /// When a primary last replied to the role machine that it runs the resource.
     answered: Option<Instant>,
-    /// Since when another node waits for its turn to start the resource.
+    /// Since when another node has been waiting for a start slot.
     turn_awaited: Option<Instant>,
 }
 
@@ -29,7 +29,7 @@ impl Watch {
         (self.since, self.complained) = (Some(now), 0);
     }
 
-    /// A primary runs the resource; true: that is no news for the tenure.
+    /// Records that a primary runs the resource. Returns `true` if the role machine already knows this.
     pub(super) const fn goes_on(&mut self, now: Instant) -> bool {
         if self.is_heard {
             self.begin_anew(now);
@@ -39,7 +39,7 @@ impl Watch {
 }
 
 impl Supervisor {
-    /// The beginning of the silence, while this node is a watchdog with the lease.
+    /// The start of the silence, while this node is a witness in lease mode.
     fn watches_since(&self) -> Option<Instant> {
         self.latest.watch.since.filter(|_| self.role == Role::Watchdog && self.running().is_some())
     }
@@ -49,7 +49,7 @@ impl Supervisor {
         Some(self.watches_since()? + complaint_after(&self.settings, self.latest.watch.complained.saturating_add(1)))
     }
 
-    /// A primary says in a beat that it runs the resource.
+    /// Handles a heartbeat in which a primary reports that it runs the resource.
     pub(super) fn watch_primary(&mut self, cx: &mut Context<'_>) {
         if self.watches_since().is_some() && !self.latest.watch.goes_on(cx.now) {
             self.latest.watch.is_heard = true;
@@ -58,8 +58,8 @@ impl Supervisor {
         }
     }
 
-    /// The answers of the other nodes to the tenure. A primary may be heard in no other way. A node that waits for its turn minds the resource, but
-    /// is believed no longer than a complaint counts.
+    /// Handles the peers' replies to the role machine, which may be the only way to hear a primary. A node that waits
+    /// for a start slot also suppresses complaints, but for at most `complaint_interval`.
     pub(super) fn watch_answers(&mut self, now: Instant, answered: Option<Instant>, turn_awaited: bool) {
         let watch = &mut self.latest.watch;
 
@@ -72,7 +72,7 @@ impl Supervisor {
         }
     }
 
-    /// The lease was given back: nobody need wait for its end.
+    /// Reports a released lease, so that no node has to wait for its expiry.
     pub(super) fn watch_release(&mut self, cx: &mut Context<'_>) {
         if self.watches_since().is_some() {
             self.latest.watch.goes_on(cx.now);
@@ -80,11 +80,11 @@ impl Supervisor {
         }
     }
 
-    /// Complains of silence that has lasted for another heartbeat.
+    /// Complains when the silence has lasted for another heartbeat.
     pub(super) fn mind_watch(&mut self, cx: &mut Context<'_>) {
         let Some(late) = self.complains_at().filter(|due| cx.now >= *due).map(|due| cx.now.since(due)) else { return };
         if late > self.settings.heartbeat_interval / 2 {
-            // The silence may be this daemon's own.
+            // This daemon woke up late, so the silence may be its own fault.
             self.latest.watch.begin_anew(cx.now);
             self.event(cx, Event::WokeLate { by: late });
         } else {

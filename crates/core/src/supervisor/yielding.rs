@@ -1,6 +1,6 @@
-//! A holder gives the lease to another node that was told to be primary, when that has a priority at least as good and can have it. There is one way
-//! for that: the other node asks ([`Said::Outranks`](crate::wire::peer::Said)), and only when nothing but this lease is in its way. Nodes that do
-//! not know how to ask expect that a beat is enough.
+//! Failback: a holder yields the lease to another node that was given the primary role, has an equal or better
+//! priority, and can win. That node requests it with [`Said::Outranks`](crate::wire::peer::Said), and only when this
+//! lease is its sole obstacle. Older versions send no such request and expect a heartbeat to be enough.
 
 use alloc::string::String;
 
@@ -9,15 +9,15 @@ use crate::event::RoleReason;
 use crate::time::{Duration, Instant};
 use crate::types::Role;
 
-/// A node that was given the lease and has not taken it gets it again after this time: each attempt interrupts the resource.
+/// The time before the lease is yielded again to a node that did not take it. Each attempt interrupts the resource.
 const YIELD_AGAIN: Duration = Duration::from_secs(60 * 60);
 
-/// To whom the lease was given last that has not been heard to hold it since.
+/// The node to which the lease was last yielded, and when. Cleared once that node is heard to hold the lease.
 #[derive(Debug, Default)]
 pub(super) struct Yielded(Option<(String, Instant)>);
 
 impl Yielded {
-    /// A node holds the lease.
+    /// Records that `holder` holds the lease.
     pub(super) fn hear(&mut self, holder: &str) {
         self.0.take_if(|(node, _)| node == holder);
     }
@@ -28,13 +28,13 @@ impl Yielded {
 }
 
 impl Supervisor {
-    /// A node wants the lease for which this one stands in its way.
+    /// Yields the lease to `node` if its priority `theirs` is at least as good and nothing prevents it.
     pub(super) fn yield_to(&mut self, cx: &mut Context<'_>, node: String, theirs: i32) {
         let ours = self.settings.priority;
-        // Not while the tenure is changed that has won the lease: it could not give it back.
+        // Not while the role machine that won the lease is being replaced, because it could not release the lease.
         let is_ready = self.running().is_some() && self.latest.acts_as_primary;
         let holds = self.role == Role::Primary && is_ready && self.holds_lease(cx.now);
-        // What runs by the word of an operator has no lease yet that the other node could get.
+        // A forced primary has no lease yet that the other node could get.
         let holds = holds && !self.runs_by_force() && standby::why_keep_lease(cx.now, self).is_none();
         let is_bound = self.is_paused() || self.is_switching(cx.now) || self.yielded.is_in_vain(cx.now, &node);
         if theirs <= ours && holds && !is_bound {

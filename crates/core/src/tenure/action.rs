@@ -1,4 +1,4 @@
-//! What a tenure wants done.
+//! The actions that a role machine returns.
 
 use super::session::SessionId;
 use crate::config::Address;
@@ -11,29 +11,29 @@ use crate::time::Instant;
 use crate::wire::peer::Said;
 use alloc::string::String;
 
-/// What a tenure wants done.
+/// An action that a role machine asks its supervisor to perform.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Action {
-    /// Tell the guardian.
+    /// Send a request to the worker.
     Brief(Brief),
-    /// Move the end of its permit.
+    /// Move the end of the worker's permit.
     Deadline(Instant),
-    /// Connect to another node, with all of the handshake, all within the resource's `timeout`.
+    /// Connect to another node. The connection and the whole handshake must complete within the resource's `timeout`.
     Connect(SessionId, Address),
-    /// Protocol 1: say something over a connection that is up.
+    /// Protocol 1: send a message on an established session.
     Say(SessionId, Said),
-    /// Ask for the vote of this node.
+    /// Request this node's own vote.
     Ask(Ask),
-    /// Give that back.
+    /// Release this node's own vote.
     Release(Release),
-    /// Tell who has asked for a switchover why it does not take place.
+    /// Report to the requester of a switchover why it does not take place.
     NoHandOver(String),
-    /// Count a `status` that took so long, and said nothing new.
+    /// Count a `status` run that took this long and reported no change.
     Count(Duration),
-    /// Close a connection, or give up making it.
+    /// Close a connection, or abort the attempt to make it.
     Disconnect(SessionId),
-    /// Say something to a node of hastmon 0.3.
+    /// Communicate with a legacy node (hastmon 0.3).
     Original(OriginalAction),
-    /// Tell the administrator.
+    /// Log an event for the administrator.
     Event(Event),
 }

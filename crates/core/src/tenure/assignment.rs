@@ -1,4 +1,4 @@
-//! What a tenure begins with.
+//! The start parameters of a role machine.
 
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -13,46 +13,48 @@ use crate::time::Instant;
 use crate::types::Role;
 use crate::types::State;
 
-/// What the supervisor tells a tenure first: all that it needs to know.
+/// Everything that a role machine needs from its supervisor to start.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Assignment {
     /// The name of this node.
     pub node: String,
     /// The resource, as configured for this node.
     pub resource: Box<Resource>,
-    /// The role to play.
+    /// The role to take.
     pub role: Role,
-    /// The role before, when the script has not been told of the change yet.
+    /// The previous role, if the script has not been notified of the change yet.
     pub changed_from: Option<Role>,
     /// The remote that is expected to be dead, because its failure is why this node takes over.
     pub replaces: Option<Address>,
-    /// How it takes part in the lease; `None` among originals, which know none.
+    /// The parameters for taking part in the lease. `None` in legacy mode, which has no lease.
     pub lease: Option<LeasePart>,
-    /// What may run must be stopped before a lease is over, whether this tenure has a part in it or only stops what another has left running.
+    /// Leases are in use, so the resource must be stopped before a lease expires. This also applies if this machine
+    /// only stops what another one left running.
     pub in_haste: bool,
-    /// It tries a `stop` again of which the administrator knows that it fails.
+    /// This machine retries a `stop` whose failure has already been reported to the administrator.
     pub is_again: bool,
-    /// The node has so many resources that their scripts could be what keeps it busy.
+    /// The node has so many resources that their scripts could overload it.
     pub is_one_of_many: bool,
-    /// The guardian has waited for this daemon, is doing this, and knows that of the resource.
+    /// Set if this daemon has adopted a waiting worker: the worker's status, and the state of the resource as the
+    /// worker knows it.
     pub adopted: Option<(Is, State)>,
 }
 
 impl Assignment {
-    /// Whether this tenure must not wait behind those that stand by: it is to run the resource, or has to stop in time what runs here.
+    /// Whether this machine must start ahead of standbys, because it must run the resource or stop it in time.
     #[must_use]
     pub fn is_urgent(&self) -> bool {
         let must_stop = self.lease.as_ref().map_or(self.in_haste, |part| part.keep_until.is_some() || part.must_stop);
         self.role == Role::Primary || must_stop
     }
 
-    /// Whether it is to stop what another tenure has left running under a lease, and to do nothing else.
+    /// Whether this machine only stops a resource that another one left running under a lease.
     #[must_use]
     pub const fn only_stops(&self) -> bool {
         self.in_haste && self.lease.is_none()
     }
 
-    /// What its guardian is told of it.
+    /// The start parameters for this machine's worker.
     pub fn charge(&self) -> Charge {
         Charge {
             node: self.node.clone(),
@@ -67,37 +69,40 @@ impl Assignment {
     }
 }
 
-/// What a tenure needs to take part in the lease.
+/// What a role machine needs to take part in the lease.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LeasePart {
-    /// The lease has been won for the primary that this tenure is to be.
+    /// A lease that has already been won for this new primary.
     pub grant: Option<Grant>,
-    /// Until when the lease runs that a tenure held which has died: what runs may go on until then, but nothing is started under it, because it
-    /// may have been given back.
+    /// The end of the lease held by a previous role machine that died. A running resource may continue until then, but
+    /// nothing may be started under that lease, because it may have been released.
     pub keep_until: Option<Instant>,
-    /// Its end then, as the voters were promised.
+    /// The stop budget of the previous role machine's lease, on which the voters' promises are based.
     pub promised: Option<Budget>,
-    /// This node has had the lease in the role that it has: it does not ask for it back from a node that has taken over since.
+    /// This node has already held the lease in its current role, so it does not ask for it back from a node that has
+    /// taken over since.
     pub has_held: bool,
-    /// The voters by which that lease was won, while those of the file are not in force yet.
+    /// The voter set with which the inherited lease was won, while the configured set is not active yet.
     pub voters_before: Option<Voters>,
-    /// An operator answers for starting without a majority.
+    /// An operator takes responsibility for starting without a quorum.
     pub force: bool,
-    /// Any number, another one for each tenure: candidates that have split the votes go apart by it.
+    /// A random seed, different for each role machine, so that candidates that have split the votes retry at different
+    /// times.
     pub seed: u64,
     /// Whether the resource is paused.
     pub pause: Pause,
-    /// A `stop` has failed or was never carried out: what runs is stopped whether it is paused or not.
+    /// A `stop` has failed or was never carried out, so the resource must be stopped even if it is paused.
     pub must_stop: bool,
-    /// Of two nodes the other one, where its vote need not be asked for.
+    /// With two nodes: the peer whose vote is assumed and need not be requested.
     pub unasked: Option<Unasked>,
-    /// Which voters the other nodes count.
+    /// The voter sets that the peers have confirmed.
     pub counts: Counts,
-    /// The highest epoch that the tenures before have heard of: a node that is cut off now may have held it.
+    /// The highest epoch known to earlier role machines. A node that is now unreachable may have held it.
     pub highest: u64,
 }
 
-/// Guardians know no keys and call nobody, and what they are told has to fit into one packet.
+/// The resource's configuration without what a worker does not need. A worker has no keys and no connections, and each
+/// message to it must fit in one packet.
 pub(super) fn for_guardian(resource: &Resource) -> Box<Resource> {
     Box::new(Resource { key: None, friends: Default::default(), shared: Default::default(), ..resource.clone() })
 }

@@ -1,4 +1,5 @@
-//! What the roles share: the resource and its state, its hooks, what was told, and how the tenure ends.
+//! The state that all roles share: the resource and its state, its hooks, what has been logged, and the progress of the
+//! shutdown.
 
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
@@ -23,22 +24,22 @@ use crate::tenure::watch::Watch;
 use crate::time::{Duration, Instant};
 use crate::types::State;
 
-/// What the roles share.
+/// The part of a role machine that all roles share.
 #[derive(Debug)]
 pub(crate) struct Base {
     pub(crate) resource: Box<Resource>,
     pub(crate) state: State,
     pub(crate) attempts: u32,
     pub(crate) ward: Ward,
-    /// Hooks that are over, and what they mean not yet decided.
+    /// Finished hooks that the role has not handled yet.
     pub(super) finished: VecDeque<Finished>,
-    /// What the last `status` came to: the same trouble is told once, not at every heartbeat.
+    /// The outcome of the last `status`, so that the same problem is logged once and not at every heartbeat.
     pub(super) last_status: Option<Outcome>,
-    /// How long the last one took.
+    /// How long the last `status` took.
     pub(super) status_took: Duration,
     pub(crate) spacing: Spacing,
     pub(super) failures: Failures,
-    /// Why this node is not ready to take over, as the last `status` has said.
+    /// Why this node is not ready to take over, according to the last `status`.
     pub(crate) not_ready: Option<String>,
     /// The supervisor's inputs to the eligibility test, as of this turn.
     pub(crate) host: HostFacts,
@@ -46,28 +47,28 @@ pub(crate) struct Base {
     /// by now, which alone may make a script print `not ready: `.
     pub(crate) has_passed_test: bool,
     pub(crate) watch: Watch,
-    /// The guardian has not said yet whether it can watch.
+    /// The worker has not reported yet whether it can monitor the resource.
     pub(super) awaits_watch: bool,
     pub(crate) ending: Option<Ending>,
-    /// Who alone may have the lease after this tenure's end.
+    /// The node for which the lease is reserved when this role machine ends.
     pub(super) successor: Option<String>,
     /// The name of this node.
     pub(super) node: String,
     /// Whether the resource is paused.
     pub(crate) flag: Flag,
-    /// It ends, and what runs goes on.
+    /// The role machine is shutting down, and leaves the resource running.
     pub(super) leaves_running: bool,
-    /// The daemon ends as well.
+    /// The daemon is shutting down too, which is announced to the peer of a two-node cluster.
     pub(super) has_last_word: bool,
-    /// Until when it waits for the votes that this takes.
+    /// Until when the shutdown waits for the pinned votes that it needs to leave the resource running.
     pub(super) secures_until: Option<Instant>,
-    /// A `stop` has failed or was never carried out, so the pause does not count.
+    /// A `stop` has failed or was never carried out, so the resource must be stopped even if it is paused.
     pub(crate) must_stop: bool,
-    /// It is being found out whether the resource can be handed over: it is not started meanwhile.
+    /// A handover is being prepared. The resource is not started in the meantime.
     pub(crate) hands_over: bool,
     pub(super) next_link: u64,
     pub(crate) lateness: Lateness,
-    /// Those of this node as a watchdog.
+    /// The complaints that this node has sent as a witness.
     pub(crate) complaints: Complaints,
     pub(super) out: Vec<Action>,
 }
@@ -81,7 +82,7 @@ impl Base {
         self.act(Action::Event(event));
     }
 
-    /// This node complains; what the administrator is told of that.
+    /// Counts a complaint of this node, and returns the event to log.
     pub(crate) fn count_complaint(&mut self, now: Instant) -> Event {
         self.complaints.add(now);
         Event::Complaining { count: self.complaints.within(now, self.resource.complaint_interval) }
@@ -91,7 +92,7 @@ impl Base {
         self.flag.is_paused()
     }
 
-    /// Why it is not known whether the resource runs here, when the script is the reason.
+    /// The `status` failure, if any, that leaves it unknown whether the resource runs here.
     pub(crate) fn why_unknown(&self) -> Option<String> {
         self.failures.told(false).find(|failure| failure.is_of_status()).map(ToString::to_string)
     }
@@ -119,28 +120,30 @@ impl Base {
         self.resource.heartbeat_interval
     }
 
-    /// How long another node may take to answer. One with many resources may be slow, and to begin all sessions anew would make it slower.
+    /// How long a peer may take to reply. With many resources a peer may be slow, and reopening all sessions would make
+    /// it slower still.
     pub(crate) fn answer_time(&self) -> Duration {
         let beats = if self.spacing.is_one_of_many() { 2 * REST_BEATS } else { 0 };
         self.resource.timeout.max(self.heartbeat() * beats)
     }
 
-    /// The longest that another node may take to end the resource, and to say so, when that takes no longer than `end`.
+    /// The longest time that another node may need to stop the resource and report it, if stopping takes no longer than
+    /// `end`.
     pub(crate) fn patience_with_others(&self, end: Duration) -> Duration {
         end + TERM_GRACE + KILL_GRACE + self.resource.timeout
     }
 
-    /// A `status` has ended, whatever it has said.
+    /// Whether a `status` has finished, with any result.
     pub(crate) const fn has_status(&self) -> bool {
         self.last_status.is_some()
     }
 
-    /// Whether a call of this kind runs or waits.
+    /// Whether a hook of this kind is running or queued.
     pub(crate) fn is_calling(&self, hook: Hook) -> bool {
         self.ward.calls().any(|call| call.is(hook))
     }
 
-    /// Something is under way whose end will tell more.
+    /// Whether a `start`, `stop` or `status` is pending, whose result will show more about the resource's state.
     pub(crate) fn is_busy(&self) -> bool {
         [Hook::Start, Hook::Stop, Hook::Status].into_iter().any(|hook| self.is_calling(hook))
     }
@@ -154,14 +157,14 @@ impl Base {
     }
 }
 
-/// How a tenure ends; the later, the more urgent.
+/// How a role machine shuts down, in order of increasing urgency.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum EndMode {
-    /// Connections are closed and the script is told of it.
+    /// Close the connections and notify the script.
     Orderly,
-    /// The same, but a script that is slow to take note is not waited for.
+    /// Like `Orderly`, but do not wait for a slow notification hook.
     Hurried,
-    /// The same, and nobody follows who would find what still runs.
+    /// Like `Hurried`, and no role machine follows that would find a resource left running.
     Leaving,
 }
 
@@ -170,13 +173,13 @@ pub(crate) struct Ending {
     pub(super) farewell: Farewell,
     pub(super) mode: EndMode,
     pub(super) reason: Reason,
-    /// Set when connections are closed and the script has been asked to take note: how long it may take at most.
+    /// The deadline for the remaining hooks. Set once the connections are closed and the notification hooks are queued.
     pub(super) goodbye_until: Option<Instant>,
-    /// The guardian has been told to leave.
+    /// The worker has been ordered to exit.
     pub(super) is_over: bool,
 }
 
-/// What `status` says: its exit code is its answer.
+/// The state that a `status` run reports through its exit code.
 pub(crate) fn answer_of(outcome: &Outcome) -> State {
     match outcome {
         Outcome::Ended(Exit::Code(0)) => State::Run,

@@ -1,4 +1,4 @@
-//! What the roles ask of the guardian, and what is told of its work.
+//! Requests hook runs from the worker on behalf of the roles, and handles and logs the results.
 
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
@@ -15,7 +15,8 @@ use crate::time::Instant;
 use crate::types::State;
 
 impl Base {
-    /// Calls for an event, unless that would be a process for nothing: when a node is lost, thousands of them at once would keep it from its leases.
+    /// Runs a hook, unless the script or parts would ignore the event. When a node is lost, thousands of needless
+    /// processes at once would keep this node from renewing its leases.
     pub(crate) fn call(&mut self, hook: Hook, reason: impl Into<Reason>) {
         let is_heard = match hook {
             Hook::Role { .. } => self.resource.exec.minds_roles(),
@@ -26,12 +27,12 @@ impl Base {
         }
     }
 
-    /// Stops the resource, whatever hook runs.
+    /// Stops the resource, interrupting any running hook.
     pub(crate) fn stop_now(&mut self, reason: impl Into<Reason>) {
         self.end_by(Command::Stop(reason.into()));
     }
 
-    /// Ends the resource for good.
+    /// Stops the resource for good.
     pub(super) fn close(&mut self, reason: Reason) {
         if !self.ward.is_ending() {
             self.end_by(Command::Close(reason));
@@ -40,13 +41,13 @@ impl Base {
 
     fn end_by(&mut self, command: Command) {
         self.ward.tell(command);
-        // One more try does not make it look well.
+        // After a failure, another attempt must not change the state from failed back to stopping.
         if self.state != State::Failed {
             self.set_state(State::Stopping);
         }
     }
 
-    /// What was watched is not as it was: `status` tells what has become of it, unless a call is under way that is followed by one.
+    /// Handles a change in the monitored resource: runs `status`, unless a pending hook will lead to one anyway.
     fn look_again(&mut self) {
         self.watch.end();
         self.ward.chores_at = None;
@@ -55,7 +56,8 @@ impl Base {
         }
     }
 
-    /// `status` has said whether the resource runs. Of a script alone no change can be seen.
+    /// Asks the worker to monitor the resource, after `status` has reported whether it runs. This needs a pid file or
+    /// parts: with only a script, no change can be observed.
     pub(super) fn watch(&mut self, runs: bool) {
         if self.resource.pidfile.is_some() || matches!(self.resource.exec, Program::Parts(_)) {
             self.ward.tell(Command::Watch(runs));
@@ -63,17 +65,17 @@ impl Base {
         }
     }
 
-    /// The guardian has spoken, which shows how busy the machine is; what has happened.
+    /// Takes a report from the worker and returns its events. The delay of the report shows how busy the host is.
     pub(super) fn hear(&mut self, now: Instant, account: Account) -> Vec<Deed> {
         let late = self.lateness.note(now, self.ward.silent_since().filter(|_| self.ward.has_begun()));
         self.spacing.note_late(now, late, self.heartbeat());
         self.ward.hear(now, account)
     }
 
-    /// Something has happened at the guardian.
+    /// Handles an event from the worker.
     pub(super) fn on_deed(&mut self, now: Instant, deed: Deed) {
         match deed {
-            // Its lease may be over at any moment. The record of the vote tells the same, unless that is lost.
+            // The killed worker's lease may expire at any moment. The vote record shows the same, unless it is lost.
             Deed::FollowsKilled => self.must_stop |= !self.is_paused() && self.ward.permit().is_none(),
             Deed::Finished(finished, output) => self.note_finished(finished, output),
             Deed::Stopping => self.set_state(State::Stopping),
@@ -113,12 +115,12 @@ impl Base {
         self.finished.push_back(finished);
     }
 
-    /// On a busy machine `status` is called less often; that is told as lateness.
+    /// Updates the `status` backoff: on a busy host, `status` runs less often. The added delay is reported as lateness.
     pub(super) fn note_pace(&mut self, now: Instant, finished: &Finished) {
         if finished.hook == Hook::Status {
             let answer = Some(answer_of(&finished.outcome)).filter(|answer| *answer != State::Unknown);
             let later = self.spacing.note(now, finished.took, answer, self.heartbeat());
-            // One that hangs is told of as such, and says nothing of the machine.
+            // A `status` that timed out is reported as such, and says nothing about the load of the host.
             self.lateness.note(now, Some(now - later).filter(|_| !finished.outcome.hangs()));
         }
     }

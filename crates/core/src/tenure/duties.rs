@@ -1,4 +1,5 @@
-//! What a role does when its supervisor has decided something. What does not concern the present role changes nothing.
+//! The commands that a supervisor gives to its role machine. A command that does not apply to the current role has no
+//! effect.
 
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -16,7 +17,7 @@ use crate::pause::{Flag, Pause};
 use crate::time::Instant;
 use crate::types::{Role, State};
 
-/// A secondary stands for the lease for at least so many heartbeats after it was told to.
+/// The minimum time, in heartbeats, for which a secondary campaigns after it is ordered to.
 const STAND_BEATS: u32 = 4;
 
 impl Tenure {
@@ -31,8 +32,9 @@ impl Tenure {
         self.members.iter_mut().for_each(|members| members.set_own_vote_fails(fails));
     }
 
-    /// A secondary stands for the lease for a while; a primary that waits for it asks again. `highest`: the epoch that the voter of this node has seen.
-    /// `released`: the lease was given back a moment ago, so votes are free whatever was heard of them.
+    /// Makes a secondary campaign for the lease for a while, or a waiting primary request votes again. `highest` is the
+    /// highest epoch that the local voter has seen. `released` means that the lease was just released, so votes are
+    /// free whatever was last reported about them.
     pub fn stand(&mut self, highest: u64, released: bool, given_back: Option<GivenBack>) {
         let role = self.role();
         let Some(members) = self.members.as_mut().filter(|_| role != Role::Watchdog && self.base.ending.is_none())
@@ -44,7 +46,7 @@ impl Tenure {
         if role == Role::Primary {
             return members.ask_now(self.now);
         }
-        // Its script has to say whether this node is ready.
+        // Do not defer `status`: the script must report whether this node is ready.
         self.base.ward.chores_at = None;
         let until = self.now + members.terms().hold().max(self.base.heartbeat() * STAND_BEATS);
         members.stand(self.now, &self.base, until);
@@ -53,42 +55,44 @@ impl Tenure {
         }
     }
 
-    /// A secondary does not take over now, and gives back what it has got.
+    /// Makes a secondary stop campaigning and release the votes it has received.
     pub fn stand_down(&mut self) {
         if self.role() == Role::Secondary {
             self.with_members(|members, _, base| members.stand_down(base));
         }
     }
 
-    /// The voter of this node has answered.
+    /// Handles the reply of this node's own voter.
     pub fn on_own_verdict(&mut self, verdict: &Verdict) {
         self.with_members(|members, now, base| members.on_verdict(now, base, &base.node.clone(), verdict));
     }
 
-    /// An operator answers for a primary that goes on without a majority.
+    /// Lets a primary continue without a quorum, on an operator's responsibility.
     pub fn force(&mut self) {
         if self.role() == Role::Primary {
             self.with_members(|members, _, _| members.force());
         }
     }
 
-    /// The daemon makes way for the next one, and the lease has to last until that is there.
+    /// Extends the lease so that it lasts until the next daemon has replaced this one.
     pub fn bridge(&mut self) {
         self.with_members(Members::bridge);
     }
 
-    /// A node is off, which has held this epoch at most. `is_one_of_two`: its own vote counts as given.
+    /// Handles the report that a node is off, which held at most this epoch. If `is_one_of_two` is set, that node's
+    /// vote is assumed from now on.
     pub fn on_fenced(&mut self, node: String, epoch: u64, is_one_of_two: bool) {
         self.with_members(|members, now, base| members.on_fenced(now, base, node, epoch, is_one_of_two));
     }
 
-    /// The daemon ends, and with it the vote of this node. The lease of the other one of two must have an epoch above `highest`.
+    /// Records that the daemon is shutting down, and with it this node's voter. With two nodes, the peer's next lease
+    /// must have an epoch above `highest`.
     pub fn have_last_word(&mut self, highest: u64) {
         self.base.has_last_word = true;
         self.with_members(|members, _, _| members.note_epoch(highest));
     }
 
-    /// The resource is paused, or no longer.
+    /// Handles a change of the pause flag.
     pub fn on_pause(&mut self, pause: Pause) {
         self.base.flag = Flag::new(self.now, pause);
         self.with_members(|members, _, _| members.listen_closely());
@@ -97,12 +101,13 @@ impl Tenure {
         }
     }
 
-    /// What is found running is from before, under no lease: it is stopped, though the resource is paused.
+    /// Orders a resource that is found running to be stopped even if it is paused, because it is a leftover that no
+    /// lease covers.
     pub fn must_stop(&mut self) {
         self.base.must_stop = matches!(self.role(), Role::Primary | Role::Secondary);
     }
 
-    /// A primary has connected to this secondary, which is a reason not to stand; `None`: no longer.
+    /// Records which primary is connected to this secondary, if any. A connected primary ends the secondary's campaign.
     pub fn served_by(&mut self, primary: Option<String>) {
         if primary.is_some() {
             self.stand_down();
@@ -112,14 +117,14 @@ impl Tenure {
         }
     }
 
-    /// A secondary tells its script of a complaint.
+    /// Makes a secondary notify its script of a complaint.
     pub fn on_complaint(&mut self) {
         if self.role() == Role::Secondary {
             self.base.call(Hook::Complain, "a watchdog has complained");
         }
     }
 
-    /// A watchdog hears a primary that runs the resource, and need not ask.
+    /// Informs a witness that a primary runs the resource, so that the witness need not ask.
     pub fn hear_primary(&mut self) {
         if let Duty::Watchdog { hears_primary } = &mut self.duty {
             *hears_primary = true;
@@ -127,7 +132,8 @@ impl Tenure {
         }
     }
 
-    /// A watchdog tells the secondaries and its script that no primary runs the resource. `released`: nobody need wait for the end of the lease.
+    /// Makes a witness report to the secondaries and to its script that no primary runs the resource. `released` means
+    /// that nobody needs to wait for the lease to expire.
     pub fn complain(&mut self, released: bool) {
         let Duty::Watchdog { hears_primary } = &mut self.duty else { return };
         *hears_primary = false;
@@ -136,14 +142,14 @@ impl Tenure {
         self.base.call(Hook::Complain, "no primary runs the resource");
     }
 
-    /// A watchdog among originals has polled this primary.
+    /// Records that a legacy witness has polled this primary.
     pub fn on_polled(&mut self) {
         if let Duty::Primary(primary) = &mut self.duty {
             primary.originals().into_iter().for_each(|originals| originals.on_polled(self.now));
         }
     }
 
-    /// A reload has given this node so many resources that their scripts could be what keeps it busy, or has ended that.
+    /// Sets whether this node has so many resources that their scripts could overload it. A reload can change this.
     pub fn set_one_of_many(&mut self, is: bool) {
         self.base.spacing = Spacing::new(is);
     }
@@ -152,7 +158,7 @@ impl Tenure {
         self.base.ward.tell(Command::Reconfigure(for_guardian(&self.base.resource)));
     }
 
-    /// Settings that are in force from now on; `exec` is as before.
+    /// Applies a new configuration with the same `exec`.
     pub fn reconfigure(&mut self, resource: Box<Resource>) {
         let old = core::mem::replace(&mut self.base.resource, resource);
         self.tell_settings();

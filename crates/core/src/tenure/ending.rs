@@ -1,4 +1,4 @@
-//! The end of a tenure: what runs is stopped or left, then the lease is released and the script told.
+//! The shutdown of a role machine: stop the resource or leave it running, then release the lease and notify the script.
 
 use alloc::string::ToString;
 
@@ -12,21 +12,23 @@ use crate::time::{Duration, Instant};
 use crate::types::State;
 use alloc::string::String;
 
-/// A call takes milliseconds. A host that has not answered within this part of a heartbeat is not waited for.
+/// The shutdown waits for new connections for the heartbeat interval divided by this number. Connecting normally takes
+/// milliseconds.
 const GREETING_PARTS: u32 = 4;
 
 impl Tenure {
-    /// Ends for the next tenure. `successor` alone may have the lease then. Where that is this node it waits, so hooks that only tell the script of
-    /// something get a heartbeat, not their whole time.
+    /// Shuts down so that the next role machine can start. The lease is reserved for `successor`. If that is this node,
+    /// it is waiting, so notification hooks get one heartbeat instead of their full timeout.
     pub fn make_way(&mut self, reason: String, successor: Option<String>) {
         let mode = if successor.as_ref() == Some(&self.base.node) { EndMode::Hurried } else { EndMode::Orderly };
         self.base.successor = successor;
         self.end(Farewell::AsOrdered, reason, mode);
     }
 
-    /// Ends in a hurry, and nobody follows who would find what runs here. `goes_on`: a daemon comes back, so what is paused is left as it is.
+    /// Shuts down quickly, with no role machine following that would find a running resource. If `goes_on` is set, a
+    /// daemon will return, so a paused resource is left as it is.
     pub fn leave(&mut self, reason: String, goes_on: bool) {
-        // The lease was to stay for the next tenure.
+        // The lease was to be kept for the next role machine, but none follows now.
         self.base.successor.take_if(|successor| *successor == self.base.node);
         if goes_on {
             self.leave_running(self.now);
@@ -34,8 +36,9 @@ impl Tenure {
         self.end(Farewell::AsOrdered, reason, EndMode::Leaving);
     }
 
-    /// Decides, before this tenure ends, whether what runs goes on without it: only what a majority keeps its votes for, because nobody else
-    /// can start that; and what a secondary has found running while it was paused.
+    /// Decides, before the shutdown, whether a paused resource keeps running. A primary leaves it running only if a
+    /// quorum has pinned its votes, so that no other node can start it. A secondary leaves what it found running during
+    /// the pause.
     fn leave_running(&mut self, now: Instant) {
         if !self.base.is_paused() || self.base.ending.is_some() {
             return;
@@ -44,7 +47,8 @@ impl Tenure {
         let is_busy = self.base.is_calling(Hook::Start) || self.base.is_calling(Hook::Stop);
         let kept_until = members.kept_until(now);
         match self.duty {
-            // Nobody would be here to stop it when the pause is over, and its votes are free.
+            // A timed pin is not enough: no process would be left to stop the resource when the pause ends and the
+            // votes become free.
             Duty::Primary(_) if kept_until.is_some() && !is_busy => {
                 self.base.leaves_running = true;
                 self.base.secures_until = kept_until.map(|until| until.min(now + self.base.resource.timeout));
@@ -67,10 +71,11 @@ impl Tenure {
         });
     }
 
-    /// Whether the end waits until a majority keeps its votes without end for what is to be left running. What they do not keep is stopped.
+    /// Whether the shutdown is still waiting for a quorum to pin its votes without a time limit, so that the resource
+    /// can keep running. If the pins do not arrive, stops the resource.
     pub(super) fn secures_votes(&mut self, now: Instant) -> bool {
         let Some(until) = self.base.secures_until else { return false };
-        // The pause may be over meanwhile, and the lease with it.
+        // The pause may have ended in the meantime, and the lease with it.
         let is_open = self.base.ward.is_open();
         let is_kept = is_open && (self.members.as_deref().is_some_and(Members::is_kept) || is_off(Rule::KeptMajority));
         if is_open && !is_kept && now < until {
@@ -92,7 +97,7 @@ impl Tenure {
         self.end(Farewell::GaveUp(why), reason, EndMode::Orderly);
     }
 
-    /// Begins to end. A second call may only make it more urgent.
+    /// Begins the shutdown. A second call can only make it more urgent.
     pub(super) fn end(&mut self, farewell: Farewell, reason: impl Into<Reason>, mode: EndMode) {
         let reason = reason.into();
         let begins = self.base.ending.is_none();
@@ -102,9 +107,11 @@ impl Tenure {
         ending.mode = ending.mode.max(mode);
         let must_stop = match &self.duty {
             Duty::Primary(_) => begins,
-            // What a secondary has to stop its successor would find, too, if there is one.
+            // A secondary can usually leave the stop to the next role machine, which would find the resource too, if
+            // one follows.
             Duty::Secondary(_) => {
-                // What a pause has just left here is not left to it: a daemon that dies now starts none.
+                // A resource left here by a pause that has just ended is stopped now: if the daemon dies, no next role
+                // machine starts.
                 let is_left_by_pause = self.base.state == State::Run && !self.base.is_paused();
                 let is_last = mode >= EndMode::Leaving && self.base.state != State::Stopped;
                 (begins || is_more_urgent) && (is_last || is_left_by_pause)
@@ -126,8 +133,8 @@ impl Tenure {
         }
     }
 
-    /// Whether the end waits for a call: what this tenure gives back, and its last word, would not be heard by who needs that. It may just have begun, or
-    /// the daemon of the other node has.
+    /// Whether the shutdown is waiting for a connection, without which the release or the shutdown announcement would
+    /// not reach a node that needs it. This role machine, or the peer's daemon, may have only just started.
     fn greets(&mut self, now: Instant) -> bool {
         let (Some(ending), Some(members)) = (&self.base.ending, &mut self.members) else { return false };
         let keeps_lease = self.base.successor.as_deref() == Some(&self.base.node);
@@ -145,7 +152,7 @@ impl Tenure {
         self.greets_until.is_some()
     }
 
-    /// What is left to do at the end, as soon as the resource is stopped.
+    /// Performs the remaining steps of the shutdown once the resource has stopped.
     pub(super) fn continue_ending(&mut self, now: Instant) {
         if !self.base.ward.has_begun() || self.secures_votes(now) || self.greets(now) {
             return;
@@ -160,10 +167,11 @@ impl Tenure {
             EndMode::Hurried | EndMode::Leaving => Some(self.base.resource.heartbeat_interval),
         };
         if ending.goodbye_until.is_none() {
-            // Each hook has its own limit, and few are left: without hurry that is limit enough.
+            // An orderly shutdown needs no deadline: few hooks remain, and each has its own timeout.
             ending.goodbye_until = Some(now + patience.unwrap_or(Duration::MAX));
             if let Some(members) = &mut self.members {
-                // What could not be stopped may still run: its votes bind until their time is over. What is left running needs them.
+                // A resource that could not be stopped may still run, so its votes must stay bound until they expire. A
+                // resource that is left running needs them too.
                 if self.base.state != State::Failed && !self.base.leaves_running {
                     let successor = self.base.successor.take();
                     members.release_at_end(&mut self.base, successor);
@@ -184,7 +192,7 @@ impl Tenure {
         }
         let is_vital = self.base.ward.is_vital();
         let Some(ending) = &mut self.base.ending else { return };
-        // It may have become urgent meanwhile.
+        // The shutdown may have become urgent in the meantime.
         ending.goodbye_until =
             ending.goodbye_until.map(|until| patience.map_or(until, |patience| until.min(now + patience)));
         let out_of_patience = !is_vital && ending.goodbye_until.is_some_and(|until| now >= until);

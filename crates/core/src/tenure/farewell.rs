@@ -1,4 +1,4 @@
-//! Why a tenure has ended, and how its guardian has.
+//! Why a role machine ended, and how its worker process exited.
 
 use alloc::string::String;
 
@@ -6,16 +6,16 @@ use crate::event::GiveUp;
 use crate::guardian::charge::Parting;
 use crate::started::Started;
 
-/// The last word of a tenure.
+/// Why a role machine ended.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Farewell {
-    /// It was told to end.
+    /// The supervisor requested the end.
     AsOrdered,
-    /// It gave up its role.
+    /// The role machine gave up its role.
     GaveUp(GiveUp),
-    /// It has stopped the resource for this node to start it.
+    /// The role machine stopped the resource so that the named node can start it.
     HandedOver(String),
-    /// It has not begun: the tenure before it could not stop what this other script has started.
+    /// The role machine did not start, because the previous one could not stop what this different script had started.
     Found(Started),
 }
 
@@ -28,17 +28,17 @@ impl From<Parting> for Farewell {
     }
 }
 
-/// How a guardian process ended.
+/// How a worker process exited.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum WorkerExit {
-    /// It said farewell.
+    /// The worker exited in an orderly way, for this reason.
     Farewell(Farewell),
-    /// It ended with this code, without a farewell.
+    /// The worker exited with this code, without reporting a reason.
     Code(i32),
-    /// A signal ended it.
+    /// The worker was terminated by this signal.
     Signal(i32),
-    /// It has died, and nobody can tell how: its parent is gone.
+    /// The worker has died, and its exit status is unknown because its parent is gone.
     Unseen,
-    /// It could not be started.
+    /// The worker could not be started.
     NotStarted(String),
 }

@@ -1,5 +1,5 @@
-//! A primary is to hand the resource over, or a secondary is to fetch it. Decides whether the primary ends for that: only for a node that has just said that
-//! it is ready.
+//! Switchover: a primary hands the resource over, or a secondary requests it. The primary shuts down only for a node
+//! that has just confirmed that it is ready.
 
 use alloc::format;
 use alloc::string::{String, ToString};
@@ -11,29 +11,31 @@ use super::{Duty, Tenure};
 use crate::time::{Duration, Instant};
 use crate::types::Role;
 
-/// A node that is asked whether it is there has so long to answer, or a heartbeat where that is longer: a busy machine takes its time.
+/// The target of a handover has this long to reply, or one heartbeat if that is longer, because a busy host can be
+/// slow.
 const LEAST_ANSWER_TIME: Duration = Duration::from_secs(1);
 const IS_ENDING: &str = "the change of another role is under way";
 
-/// The node that is to get the resource is being asked.
+/// A handover that is waiting for the target node to confirm that it is ready.
 #[derive(Debug)]
 pub(super) struct Handover {
     to: String,
-    /// It has to answer by then.
+    /// The deadline for the target's reply.
     answers_by: Instant,
-    /// One that has just got its role has to know by then whether the resource runs there.
+    /// A target that has only just got its role must know by this time whether the resource runs there.
     knows_by: Instant,
 }
 
 impl Tenure {
-    /// A primary hands the resource over to this node if that is ready, or to the best of those that are. A secondary has it handed over to itself.
+    /// Requests a switchover. A primary hands the resource over to the node `to` if that is ready, or without `to` to
+    /// the best ready node. A secondary requests the resource for itself.
     pub fn switch_over(&mut self, to: Option<String>) {
         self.early_handover = Some((self.now, to));
-        // One may be back since it was called last.
+        // A missing node may have returned since the last connection attempt.
         self.members.iter_mut().for_each(|members| members.call_missing(&mut self.base));
     }
 
-    /// The operator wants the resource elsewhere.
+    /// Begins a handover from this primary, or reports why it is not possible.
     fn hand_over(&mut self, now: Instant, to: Option<String>) {
         let answers_by = self.answers_by(now);
         let Some(members) = &mut self.members else { return };
@@ -54,7 +56,8 @@ impl Tenure {
         self.handover = Some(Handover { to, answers_by, knows_by: now + self.base.resource.status_timeout });
     }
 
-    /// A switchover waits for the first answers of a tenure that has just begun, and for a call to the node that it needs.
+    /// When a pending switchover may begin. It waits for the first replies to a new role machine, and for a connection
+    /// to the node that it needs.
     fn hand_over_begins_at(&self) -> Option<Instant> {
         let ((asked, to), members) = self.early_handover.as_ref().zip(self.members.as_deref())?;
         let fetches = matches!(self.duty, Duty::Secondary(_));
@@ -72,7 +75,7 @@ impl Tenure {
         })
     }
 
-    /// An operator wants a switchover, from this node or to it.
+    /// Begins the switchover that an operator has requested, from this node or to it.
     fn obey_hand_over(&mut self, now: Instant, to: Option<String>) {
         match self.duty {
             Duty::Primary(_) => self.hand_over(now, to),
@@ -85,7 +88,8 @@ impl Tenure {
         asked + self.base.heartbeat().max(LEAST_ANSWER_TIME)
     }
 
-    /// Until when the node has to answer that is to get the resource; or this one has to be ready for it.
+    /// The next deadline of a switchover: for the target's reply, for this node to become ready, or for a pending one
+    /// to begin.
     pub(super) fn hands_over_until(&self) -> Option<Instant> {
         self.handover
             .as_ref()
@@ -94,12 +98,13 @@ impl Tenure {
             .or_else(|| self.hand_over_begins_at())
     }
 
-    /// A secondary is to get the resource: the primary hands it over.
+    /// Makes this secondary request a handover from the primary, as soon as it is ready.
     fn fetch(&mut self, now: Instant) {
         self.fetches_until = Some(now + self.base.resource.status_timeout);
     }
 
-    /// A tenure that has just begun has to call its script and the other nodes first. A way back right after a switchover meets that.
+    /// The time by which this secondary must be ready to request a handover. A new role machine must first run `status`
+    /// and connect to the peers, as happens when switching back right after a switchover.
     fn ready_by(&self) -> Option<Instant> {
         let (until, began) = (self.fetches_until?, self.members.as_deref()?.began());
         Some(if self.base.has_status() { until.min(began + LEAST_ANSWER_TIME) } else { until })
@@ -118,7 +123,8 @@ impl Tenure {
         why_not.into_iter().for_each(|why| self.base.act(Action::NoHandOver(why)));
     }
 
-    /// Nothing is stopped for a node that may be off: what it has said before is some heartbeats old.
+    /// Advances a handover. Nothing is stopped until the target has replied again, because its earlier reply may be
+    /// some heartbeats old and the node may be off by now.
     pub(super) fn mind_hand_over(&mut self, now: Instant) {
         let is_due = self.hand_over_begins_at().is_some_and(|at| now >= at);
         if let Some((_, to)) = self.early_handover.take_if(|_| is_due) {
@@ -129,7 +135,8 @@ impl Tenure {
         let to = &handover.to;
         let why_not = match members.has_answered(to) {
             _ if self.base.ending.is_some() => Some(IS_ENDING.to_string()),
-            // A way back right after a switchover meets this: the operator need not type it again.
+            // Wait for the target to become ready. This happens when switching back right after a switchover, and saves
+            // the operator from repeating the command.
             true if members.may_be_ready_soon(to) && now < handover.knows_by => {
                 handover.answers_by = answers_by;
                 return members.beat_soon(now, &self.base);

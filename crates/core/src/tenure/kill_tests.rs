@@ -1,4 +1,5 @@
-//! Two ways to end: `stop`, which may take longer than a lease, and `kill`, when that is over.
+//! Tests of the two ways to stop a resource: `stop`, which may take longer than a lease, and `kill`, which is used when
+//! the lease has expired.
 
 use alloc::string::ToString;
 
@@ -8,7 +9,7 @@ use crate::testing::orders::Order;
 use crate::testing::worker::Action;
 use crate::testing::{Script, ms, s};
 
-/// It runs on this node; hooks end from here on when the test says so.
+/// A cluster in which the resource runs on this node. From here on, hooks finish only when the test says so.
 fn runs(settings: &str) -> Cluster {
     let mut cluster = Cluster::new(Role::Primary, &["b", "c"], "", settings);
     cluster.wait(s(2));
@@ -24,7 +25,7 @@ fn is_cut_off(cluster: &mut Cluster) {
     ["b", "c"].into_iter().for_each(|node| cluster.peer(node).is_mute = true);
 }
 
-/// Which hooks were called, and when.
+/// The `stop` and `kill` hooks that were run, with their times.
 fn calls(cluster: &Cluster) -> Vec<(Duration, Hook)> {
     let call = |(at, action): &(Duration, Action)| match action {
         Action::RunHook(call) if call.hook.ends() => Some((*at, call.hook)),
@@ -85,7 +86,7 @@ fn a_stop_that_is_under_way_when_the_lease_ends_makes_way_for_a_kill_at_once() {
     assert_eq!(hook, Hook::Kill);
     assert!(at <= since + s(3), "at {at:?}, when the last renewal was before {since:?}");
     assert!(cluster.log.iter().any(|(_, action)| *action == Action::KillHook(stop)));
-    // Another node may start it now: what is not ended by then has failed.
+    // Another node may start the resource now, so a stop that has not finished counts as failed.
     cluster.wait(ms(400));
     assert_eq!(cluster.bench.state(), State::Failed);
 }
@@ -158,7 +159,8 @@ fn what_runs_under_a_lease_that_nobody_renews_is_not_stopped_in_peace() {
 
 const KNOWS_NO_MORE: &str = "lease 8 stop_timeout 5";
 
-/// These calls follow the end of the lease, with these exit codes, and the last one ends the resource.
+/// Asserts that these hooks follow the expiry of the lease, finishes them with these exit codes, and checks that the
+/// last one stops the resource.
 fn is_ended_by(cluster: &mut Cluster, expected: &[(Hook, i32)]) {
     while calls(cluster).is_empty() {
         cluster.wait(ms(100));

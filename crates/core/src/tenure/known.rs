@@ -1,4 +1,4 @@
-//! What a tenure knows. Decisions, `status` and metrics all read it here, and nobody keeps a copy.
+//! Read-only queries of a role machine. Decisions, `status` and metrics all read its state here, and none keeps a copy.
 
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
@@ -12,50 +12,51 @@ use crate::lease::Grant;
 use crate::time::Instant;
 use crate::types::{Role, State};
 
-/// Why a primary has not even asked `status`.
+/// The reason shown when a primary has not run `status` yet because the `role` hook is still running.
 const ROLE_LASTS: &str = "the script has not ended for the event `role`, which may take until hook_timeout";
 
 impl Tenure {
-    /// The state of the resource here; for a watchdog, of the resource as a whole.
+    /// The state of the resource on this node. For a witness, its state in the cluster as a whole.
     #[must_use]
     pub const fn state(&self) -> State {
         self.base.state
     }
 
-    /// Attempts to start it since it last ran.
+    /// The number of start attempts since the resource last ran.
     #[must_use]
     pub const fn attempts(&self) -> u32 {
         self.base.attempts
     }
 
-    /// The lease and the other nodes; `None` among originals.
+    /// The lease and the peers. `None` in legacy mode.
     #[must_use]
     pub fn members(&self) -> Option<&Members> {
         self.members.as_deref()
     }
 
-    /// The lease that a secondary has won, and has not taken up yet.
+    /// The lease that a secondary has won but not yet taken up as primary.
     #[must_use]
     pub fn won(&self) -> Option<Grant> {
         self.members().filter(|_| self.role() == Role::Secondary && self.base.ending.is_none())?.grant()
     }
 
-    /// How often the resource has ended by itself of late, when that is too often.
+    /// The number of recent unexpected exits, if the resource is in a crash loop.
     pub(crate) fn ended_often(&self) -> Option<u32> {
         if let Duty::Primary(primary) = &self.duty { primary.ended_often(self.now) } else { None }
     }
 
-    /// Calls of the script that have failed and still matter.
+    /// The failed hook runs that are still relevant.
     pub(crate) fn failures(&self) -> impl Iterator<Item = &Failure> {
         self.base.failures.told(self.ended_often().is_some())
     }
 
-    /// Why a secondary is not ready to take over, as its script says.
+    /// Why a secondary is not ready to take over, according to its script.
     pub(crate) fn not_ready(&self) -> Option<&String> {
         self.base.not_ready.as_ref().filter(|_| self.role() == Role::Secondary && self.members.is_some())
     }
 
-    /// Why this node has not got the lease that it wants, or why a primary that has it does not start the resource.
+    /// Why this node has not got the lease that it wants, or why a primary that holds the lease has not started the
+    /// resource.
     pub(crate) fn waits(&self, now: Instant) -> Option<String> {
         let members = self.members()?;
         if members.wants_lease() {

@@ -1,8 +1,10 @@
-//! The other nodes of a resource, as a tenure sees them: a connection of protocol 1 to each, kept open, with a beat at every heartbeat
-//! (at every third while there is nothing to say); and over them the claim on the lease. Without the lease (among originals) there are none.
+//! A role machine's view of the other nodes of a resource, and its claim to the lease. It keeps a protocol 1 session
+//! open to each peer and sends a heartbeat at every interval (at every third while idle). Legacy mode has no lease and
+//! does not use this module.
 //!
-//! Decides when to beat to whom, and what of the claim goes with it. `members/candidate.rs` decides when to ask for votes, [`Claim`] what they come to,
-//! and the role what follows from it, by the questions of `members/lender.rs`.
+//! This file decides when to send heartbeats to which peer, and which lease request they carry.
+//! `role/quorum/election.rs` decides when to request votes, and [`Claim`] counts them. The role reads the result
+//! through `role/quorum/lease_view.rs`.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
@@ -39,78 +41,80 @@ mod told;
 
 use member::{Link, Member};
 
-/// Candidates stand one after the other, the best first, in steps of this part of a heartbeat: long enough for a round of votes, short enough
-/// to be no delay.
+/// Candidates campaign one after another, the best first. The gap between them is the heartbeat interval divided by
+/// this number: long enough for a round of votes, and too short to matter as a delay.
 const STEP_PARTS: u32 = 16;
 
-/// After it has asked for something it beats at every heartbeat for so many of them: the answers to beats bring what came of it.
+/// After requesting a handover, this node does not skip heartbeats for this many intervals, because the replies bring
+/// the result.
 const AWAKE_BEATS: u32 = 8;
 
-/// A holder that is cut off calls the others again after this part of a heartbeat.
+/// A holder that has lost contact with its quorum reconnects after the heartbeat interval divided by this number.
 const CALL_PARTS: u32 = 8;
 
-/// What the role must know of.
+/// An event that the role must react to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum News {
-    /// A member has answered that it is primary and runs the resource.
+    /// A peer has replied that it is primary and runs the resource.
     PrimaryRuns,
-    /// Another node is primary, and better.
+    /// Another node is primary and has a better priority.
     Outranked { remote: String, theirs: i32 },
-    /// Another node runs it by the word of an operator.
+    /// Another node runs the resource because an operator forced it.
     Forced { remote: String },
     /// Another node holds a later lease.
     Gone { holder: String, epoch: u64 },
 }
 
-/// The lease, and the other nodes as they answer this one.
+/// The lease and the outbound sessions to the peers, with their latest replies.
 #[derive(Debug)]
 pub struct Members {
     began: Instant,
-    /// The last turn. What was so then is so for as long as the resource is calm.
+    /// The time of the last step. The state at that time remains valid while the resource is steady.
     looked: Instant,
     role: Role,
     claim: Claim,
-    /// Until when the lease runs that the tenure before held.
+    /// The end of the lease that the previous role machine held.
     keep_until: Option<Instant>,
-    /// Its end then, as the voters were promised.
+    /// The stop budget of the previous role machine's lease, on which the voters' promises are based.
     promised: Option<Budget>,
-    /// A tenure before had the lease, and no other node has been heard to have it since.
+    /// An earlier role machine held the lease, and no other node is known to have held it since.
     has_held: bool,
-    /// The lease is that of the tenure before, and has not been renewed here yet.
+    /// The lease comes from the previous role machine, and this one has not renewed it yet.
     is_inherited: bool,
-    /// What an earlier tenure has left running is not known to be stopped: the votes that it had must stay bound.
+    /// A resource left running by an earlier role machine is not known to have stopped, so its votes must stay bound.
     may_run: bool,
-    /// What is to be given back when that is stopped.
+    /// A release that is withheld until the resource has stopped.
     withheld: Option<Release>,
     list: Vec<Member>,
     next_beat: Instant,
-    /// Heartbeats since the last beat at which there was none.
+    /// The number of intervals that have passed since the last heartbeat was sent.
     rested: u32,
-    /// Heartbeats at which there is a beat whatever else holds.
+    /// The number of remaining intervals in which no heartbeat may be skipped.
     awake: u32,
     candidacy: Option<Candidacy>,
     random: u64,
     news: Vec<News>,
-    /// The state that the others have been told.
+    /// The state that was last sent to the peers.
     told_state: State,
-    /// The digest of the voters by which the others were asked last.
+    /// The digest of the voter set that was in use at the last heartbeat.
     asked_by: u64,
-    /// Who has refused its vote when it was asked last, why, and when.
+    /// The voters that refused the last request, each with the reason and the time.
     refusals: BTreeMap<String, (Refusal, Instant)>,
-    /// The same without times, as told to the administrator: it is asked again and again.
+    /// The refusals that were last logged, without their times, so that repeated requests do not log them again.
     told_refusals: Option<BTreeMap<String, Refusal>>,
-    /// The lease that was given back last, as this node knows.
+    /// The last released lease that this node knows of.
     given_back: Option<Over>,
-    /// Those of the configuration, when the lease that is held still counts others.
+    /// The configured voter set, while the current lease still uses a different one.
     new_voters: Option<Voters>,
-    /// Of two nodes the other one: it is off, or has said that it ends. Its daemon may answer for a moment more.
+    /// With two nodes: the peer, if it is off or has announced its shutdown. Its daemon may still reply for a moment.
     left: Option<String>,
-    /// Of two nodes that turn each other off the other one, which keeps its vote for the lease that is held here.
+    /// With two nodes and a fence script: the peer, if it has pinned its vote to the lease held here.
     kept_by: Option<String>,
     pub(crate) counts: Counts,
-    /// This tenure is about to leave what runs: its votes shall be kept without end, however long the pause lasts.
+    /// This role machine is about to leave the resource running, so it requests pins without a time limit, even in a
+    /// timed pause.
     leaves: bool,
-    /// The daemon is being replaced, and the lease is too short for that: votes shall be kept until then.
+    /// The daemon is being replaced, and the lease is too short to last through that. Votes are pinned until this time.
     bridges_until: Option<Instant>,
     /// This node's own voter cannot write its vote.
     own_vote_fails: bool,
@@ -118,28 +122,29 @@ pub struct Members {
     are_terms_postponed: bool,
 }
 
-/// A lease that is over. Who was not connected to its holder then has not heard of it, and would keep its vote until the end.
+/// A released lease, remembered so that the release can be forwarded. A voter that was not connected to the holder
+/// missed it, and would stay bound until its vote expires.
 #[derive(Debug)]
 struct Over {
     lease: GivenBack,
-    /// Who has heard it from here.
+    /// The voters to which this node has forwarded the release.
     told: BTreeSet<String>,
 }
 
-/// This node wants the lease.
+/// This node's campaign for the lease.
 #[derive(Debug, Default)]
 struct Candidacy {
-    /// Until when, unless the reasons are heard again.
+    /// When the campaign ends, unless it is ordered again.
     until: Instant,
-    /// When it asks (again), if a majority has free votes by then.
+    /// When to request votes (again), if a quorum has free votes by then.
     ask_at: Instant,
-    /// When votes have become free for certain, last, whatever was heard of them before.
+    /// When votes last became free for certain, whatever was reported about them before.
     freed_at: Option<Instant>,
-    /// When they may be, by what was heard last.
+    /// When to check again: the time at which enough votes may be free, according to the latest replies.
     look_at: Option<Instant>,
-    /// When the holder was asked for the lease, last.
+    /// When this node last asked the holder to give up the lease.
     claimed_at: Option<Instant>,
-    /// When a round that is open is given up.
+    /// When an undecided round is abandoned.
     round_ends: Instant,
 }
 
@@ -153,12 +158,12 @@ impl Members {
         let mut claim = Claim::new(&base.node, voters, terms(resource));
         match part.grant {
             Some(grant) if now < grant.until => claim.resume(grant),
-            // This process was slow to begin: it asks again, and the votes are bound to this node.
+            // The lease expired before this machine started. Request a new one; the votes are bound to this node.
             Some(grant) => claim.note_epoch(grant.epoch),
             None => {}
         }
         claim.note_epoch(part.highest);
-        // Members are large, and `collect` sets room aside for four.
+        // A peer entry is large, and `collect` would reserve space for four.
         let mut list = Vec::with_capacity(Member::all(resource).count());
         list.extend(Member::all(resource));
         let is_inherited = claim.epoch().is_some() && base.ward.has_begun();
@@ -179,7 +184,7 @@ impl Members {
             rested: 0,
             awake: 0,
             candidacy: None,
-            // Zero would stay zero.
+            // The random generator would never leave a state of zero.
             random: part.seed | 1,
             news: Vec::new(),
             told_state: State::Unknown,
@@ -204,12 +209,12 @@ impl Members {
         members
     }
 
-    /// The guardian has begun, and with it the calls to the others.
+    /// Records that the worker has started. Connections to the peers begin now.
     pub(crate) const fn begin(&mut self, now: Instant) {
         self.began = now;
     }
 
-    /// When that was.
+    /// When connections to the peers began.
     pub(crate) const fn began(&self) -> Instant {
         self.began
     }
@@ -229,7 +234,7 @@ impl Members {
             due.map_or(candidacy.until, |due| due.min(candidacy.until))
         });
         let next_beat = if hears_primary && self.may_rest(base) && self.missing().next().is_none() {
-            // Who has nothing to say, and nobody to call, sleeps.
+            // An idle node that hears the primary and misses no peer sends one heartbeat in `REST_BEATS`.
             self.next_beat + base.heartbeat() * REST_BEATS.saturating_sub(self.rested + 1)
         } else {
             self.next_beat
@@ -237,57 +242,60 @@ impl Members {
         [Some(next_beat), silence, candidacy].into_iter().flatten().min().unwrap_or(next_beat)
     }
 
-    /// Whether this node stands for the lease, or would if enough others were in reach.
+    /// Whether this node campaigns for the lease, or would if enough peers were reachable.
     pub(crate) const fn wants_lease(&self) -> bool {
         self.candidacy.is_some()
     }
 
-    /// An epoch that somebody has voted for.
+    /// Records an epoch that some node has voted for.
     pub(crate) fn note_epoch(&mut self, epoch: u64) {
         self.claim.note_epoch(epoch);
     }
 
-    /// The other nodes whose votes count now. One that a reload has added may be connected before.
+    /// The peers whose votes count now. A node added by a reload may be connected before it counts.
     fn voting(&self) -> impl Iterator<Item = &Member> {
         let counts = |member: &&Member| member.node.as_ref().is_none_or(|node| self.claim.voters().contains(node));
         self.list.iter().filter(counts)
     }
 
-    /// The nodes in reach that vote, this one included.
+    /// The number of reachable voters, including this node.
     pub(crate) fn reachable(&self) -> usize {
         1 + self.voting().filter(|member| member.heard.is_some()).count()
     }
 
-    /// Whether a node is being called: for the first time, or while none is in reach that could run the resource.
+    /// Whether a connection attempt worth waiting for is in progress: the first one to a peer, or any one while no
+    /// reachable peer could run the resource.
     pub(crate) fn is_greeting(&self) -> bool {
         let is_first = |member: &Member| member.in_touch.is_none() && member.unreached.why().is_none();
         let matters = |member: &Member| is_first(member) || !self.hears_a_runner();
         self.list.iter().any(|member| matches!(member.link, Link::Connecting(_)) && matters(member))
     }
 
-    /// Whether the first answer of any node may be on its way.
+    /// Whether the first reply of any peer may still be on its way.
     pub(crate) fn is_calling(&self) -> bool {
         self.list.iter().any(|member| !matches!(member.link, Link::Down) && member.heard.is_none())
     }
 
-    /// Whether a node is in reach that runs the resource, or could.
+    /// Whether a primary or a secondary is reachable: a peer that runs the resource, or could.
     pub(crate) fn hears_a_runner(&self) -> bool {
         self.list.iter().any(|member| matches!(member.role(), Some(Role::Primary | Role::Secondary)))
     }
 
-    /// Whether all nodes that vote are in reach.
+    /// Whether all voters are reachable.
     pub(crate) fn hears_all(&self) -> bool {
         self.reachable() >= self.claim.voters().len()
     }
 
-    /// What depends on the time alone. `hears_primary`: the primary beats to this node.
+    /// Does the work that depends only on the time. `hears_primary` means that the primary is sending heartbeats to
+    /// this node.
     pub(crate) fn on_timer(&mut self, now: Instant, base: &mut Base, hears_primary: bool) {
         self.looked = now;
         self.drop_silent(now, base);
 
         self.count_on_kept();
         if self.role == Role::Secondary && matches!(base.state, State::Run | State::Stopping | State::Failed) {
-            // Votes carry what a secondary finds running, even if this node has lost all record of them: they stay bound until it is stopped.
+            // Votes may be protecting a resource that a secondary finds running, even if this node has lost all record
+            // of them. They must stay bound until it is stopped.
             self.may_run = !is_off(Rule::KeepVotes);
         }
         if base.state == State::Stopped {
@@ -297,11 +305,11 @@ impl Members {
             }
         }
         if self.role == Role::Secondary && self.claim.until().is_some_and(|until| now >= until) {
-            // Won, and not taken up in time.
+            // The lease was won, but not taken up in time.
             self.release(base, None);
         }
         if now >= self.next_beat {
-            // Those that it has slept through count as well.
+            // Also count the intervals that passed without a wake-up.
             let slept = now.since(self.next_beat).as_nanos() / base.heartbeat().as_nanos().max(1);
             let slept = u32::try_from(slept).unwrap_or(REST_BEATS).min(REST_BEATS);
             self.next_beat = next_beat(self.next_beat + base.heartbeat() * slept, now, base.heartbeat());
@@ -316,7 +324,7 @@ impl Members {
         if self.is_inherited
             && self.list.iter().any(|member| matches!(member.link, Link::Down) || !base.spacing.is_one_of_many())
         {
-            // Nodes that are started again at the same time are back in a moment.
+            // Retry soon: peers that restart at the same time as this node will be back in a moment.
             self.next_beat = self.next_beat.min(now + base.heartbeat() / candidate::HASTE_PARTS);
         }
         if self.is_cut_off(now, base) {
@@ -328,30 +336,34 @@ impl Members {
         self.seek_votes(now, base);
     }
 
-    /// The lease ends soon, and too few nodes are connected to renew it. Among many resources the calls would be what keeps the daemon from answering.
+    /// Whether the lease expires soon and too few peers are connected to renew it, so that reconnecting faster is
+    /// useful. Not with many resources, where the attempts would overload the daemon.
     fn is_cut_off(&self, now: Instant, base: &Base) -> bool {
         let ends_soon = self.lease_ends().is_some_and(|ends| now < ends && ends <= now + base.resource.lease);
         ends_soon && !self.can_win() && base.ending.is_none() && !base.spacing.is_one_of_many()
     }
 
-    /// What the others say of themselves changes in the next heartbeats, and an operator looks.
+    /// Skips no heartbeat for the next few intervals, because the peers' status is about to change and an operator is
+    /// watching.
     pub(crate) fn listen_closely(&mut self) {
         self.awake = self.awake.max(REST_BEATS);
     }
 
-    /// Something is waited for that the answer to a beat tells.
+    /// Sends the next heartbeat early, because its reply carries information that this node is waiting for.
     pub(crate) fn beat_soon(&mut self, now: Instant, base: &Base) {
         self.next_beat = self.next_beat.min(now + base.heartbeat() / STEP_PARTS);
     }
 
-    /// Whoever waits for a new state, a watchdog or an operator, need not wait for the heartbeat.
+    /// Sends a changed state to the peers at once, so that a witness or an operator need not wait for the next
+    /// heartbeat.
     pub(crate) fn tell_state(&mut self, now: Instant, base: &mut Base) {
         if self.told_state != base.state {
             self.beat_all(now, base);
         }
     }
 
-    /// Those that are not connected, by their places; but no friend that may be no node, when all nodes are there.
+    /// The indexes of the peers that are not connected. Once all nodes are connected, this omits entries of `friends`
+    /// that may not be nodes.
     fn missing(&self) -> impl Iterator<Item = usize> {
         let nodes = self.claim.voters().len().max(self.new_voters.as_ref().map_or(0, Voters::len));
         let is_complete = self.list.iter().filter(|member| member.is_up()).count() + 1 >= nodes;
@@ -359,7 +371,7 @@ impl Members {
         down.filter(move |(_, member)| !(is_complete && member.may_be_none())).map(|(at, _)| at)
     }
 
-    /// Calls those that are not connected, or by old settings.
+    /// Connects to the peers that are not connected, or whose session uses outdated settings.
     pub(crate) fn call_missing(&mut self, base: &mut Base) {
         for member in self.list.iter_mut().filter(|member| member.is_outdated && member.next.is_none()) {
             member.call_next(base);
@@ -374,26 +386,27 @@ impl Members {
         }
     }
 
-    /// The digest of the voters in the configuration, and how many votes are kept for this node.
+    /// The digest of the configured voter set, and the number of votes pinned to this node.
     fn configured(&self) -> (u64, u32) {
         let voters = self.new_voters.as_ref().unwrap_or_else(|| self.claim.voters()).digest();
         (voters, self.kept())
     }
 
-    /// From now on votes are asked for that are kept without end.
+    /// Requests votes that are pinned without a time limit, from now on.
     pub(crate) fn leave(&mut self, now: Instant, base: &mut Base) {
         self.leaves = true;
         self.beat_all(now, base);
     }
 
-    /// Renews the lease for the time in which there is no daemon.
+    /// Renews the lease so that it covers the time without a daemon.
     pub(crate) fn bridge(&mut self, now: Instant, base: &mut Base) {
         self.bridges_until = (self.claim.terms().lease < RESTART_TIME).then(|| now + RESTART_TIME);
         self.beat_all(now, base);
     }
 
-    /// What is asked for next shall be kept while what runs, or may run, is paused. After that, too, as long as it would end the lease and could not
-    /// renew it: nobody else can start what a majority keeps its votes for.
+    /// Decides whether the next request asks for pins. It does while a resource that may be running is paused, or
+    /// during a restart of the daemon. After a pause it continues to while no quorum is reachable: unpinning would end
+    /// the lease without a way to renew it, and no other node can start the resource while a quorum is pinned.
     fn mind_pause(&mut self, now: Instant, base: &Base) {
         let is_alone = self.is_kept() && self.reachable() < self.claim.voters().majority();
         let may_run = self.claim.epoch().is_some() || self.keep_until.is_some();
@@ -403,8 +416,8 @@ impl Members {
             .keep(self.role == Role::Primary && may_run && (base.is_paused() || is_alone || bridge.is_some()), span);
     }
 
-    /// What an earlier tenure has left running may go on at most until the votes run out that are asked for now: whoever hears this question keeps its
-    /// vote no longer than it says, whatever was promised before.
+    /// Limits how long a resource left by an earlier role machine may run, according to this request. A voter that
+    /// receives the request stays pinned no longer than it says, whatever was promised before.
     fn note_asked(&mut self, now: Instant, ask: &Ask) {
         if !ask.kept || ask.kept_for.is_some() {
             let end = now + ask.kept_for.unwrap_or_default() + self.claim.wanted().lease;
@@ -412,7 +425,7 @@ impl Members {
         }
     }
 
-    /// Tells all that are connected how it stands here; a holder renews its lease with it.
+    /// Sends a heartbeat with this node's state to all connected peers. A holder renews its lease with it.
     pub(crate) fn beat_all(&mut self, now: Instant, base: &mut Base) {
         (self.told_state, self.asked_by) = (base.state, self.claim.voters().digest());
         self.rested = 0;
@@ -440,8 +453,9 @@ impl Members {
         }
     }
 
-    /// Who keeps its vote until this node is off need not renew it: this one is not. So the loss of the node that stands by ends nothing, also when the fence
-    /// script cannot tell that it is off.
+    /// Assumes the vote of a disconnected peer that has pinned it to this holder. The pin lasts until this node is off,
+    /// so it needs no renewal. The loss of the standby therefore does not end the lease, even if the fence script
+    /// cannot confirm that it is off.
     fn count_on_kept(&mut self) {
         let is_up = |node: &String| self.list.iter().any(|member| member.is_up() && member.node.as_ref() == Some(node));
         if let Some(node) = self.kept_by.clone().filter(|node| self.claim.epoch().is_some() && !is_up(node)) {
@@ -453,14 +467,14 @@ impl Members {
         self.list.iter().for_each(|member| member.say(base, said.clone()));
     }
 
-    /// Complains to the secondaries.
+    /// Sends a complaint to the secondaries.
     pub(crate) fn complain(&self, base: &mut Base, released: bool) {
         for member in self.list.iter().filter(|member| member.role() == Some(Role::Secondary)) {
             member.say(base, Said::Complaint { released });
         }
     }
 
-    /// Asks the primary to hand the resource over to this node; or says why that would be in vain.
+    /// Asks the primary to hand the resource over to this node, or returns the reason why that cannot succeed.
     pub(crate) fn fetch(&mut self, now: Instant, base: &mut Base) -> Result<(), String> {
         let (of, needed, in_reach) = (self.claim.voters().len(), self.claim.voters().majority(), self.reachable());
         if base.state != State::Stopped {
@@ -470,7 +484,7 @@ impl Members {
         if in_reach < needed {
             return Err(format!("{in_reach} of {of} nodes are in reach of this node, which needs {needed}"));
         }
-        // Another one may be primary as well, and wait for the lease.
+        // Prefer the holder: another node may be primary too, and be waiting for the lease.
         let is_primary = |member: &&Member| member.role() == Some(Role::Primary);
         let primary = self.holder(now, base).or_else(|| self.list.iter().find(is_primary));
         let address = primary.ok_or("no primary is connected")?.address.clone();
@@ -493,7 +507,7 @@ impl Members {
         }
     }
 
-    /// New settings: connections to nodes that stay are kept.
+    /// Applies a new configuration. Sessions to the nodes that remain are kept.
     pub(crate) fn reconfigure(&mut self, now: Instant, base: &mut Base, before: &Resource) {
         if base.resource.priority != before.priority || base.resource.key != before.key {
             self.list.iter_mut().for_each(|member| member.outdate(base));
@@ -505,7 +519,7 @@ impl Members {
         for new in all {
             let kept = old.iter().position(|member| member.address == new.address).map(|at| old.swap_remove(at));
             let kept = kept.or_else(|| {
-                // The connection to a node that has another address now is in use until it answers there.
+                // If a node's address has changed, its old session stays in use until it answers at the new address.
                 let node = base.resource.node_at(&new.address)?;
                 let is_it = |member: &Member| member.is_up() && member.node.as_deref() == Some(node);
                 let mut member = old
@@ -519,7 +533,7 @@ impl Members {
             self.list.push(kept.unwrap_or(new));
         }
         if !old.is_empty() {
-            // One may be the same node with another address: it is called there at once.
+            // A removed peer may be the same node at a new address, so connect at once.
             self.next_beat = now;
         }
         for mut member in old {
@@ -539,11 +553,12 @@ impl Members {
         self.next_beat = self.next_beat.min(now + base.heartbeat());
     }
 
-    /// A lease that is held counts the voters of before, until a majority of the new ones has them in its configuration: they would refuse. One that
-    /// kept votes alone still carry waits for the end of the pause as well, where fewer than a majority of the new ones keep theirs.
+    /// Switches to the configured voter set when that is possible. A held lease keeps the previous set until a quorum
+    /// of the new one has it configured, because those voters would refuse. A lease that rests only on pinned votes
+    /// also waits for the end of the pause, unless a quorum of the new set has pinned its votes.
     fn adopt_voters(&mut self, now: Instant) {
         let Some(new) = &self.new_voters else { return };
-        // One that comes back may have its vote bound to the holder of its time.
+        // A returning node may still have its vote bound to an earlier holder.
         let would_vote = |heard: &Heard| {
             heard.voters == new.digest() && heard.bound.as_deref().is_none_or(|to| to == self.claim.me())
         };
@@ -559,7 +574,8 @@ impl Members {
         next.reconfigure(new.clone(), self.claim.wanted());
         if next.until() >= self.claim.until() || !self.claim.holds(now) {
             if may_run && next.voters() != self.claim.voters() {
-                // The voters take them into force with that, also for the next daemon here.
+                // Renew at once: the renewal makes the voters activate the new set, which the next daemon on this node
+                // also needs.
                 self.next_beat = now;
             }
             self.left.take_if(|_| next.voters() != self.claim.voters());
@@ -567,7 +583,8 @@ impl Members {
         }
     }
 
-    /// A node is off for certain: whoever has voted for it is told, and votes are asked for at once. `is_one_of_two`: its own vote counts as given.
+    /// Handles the report that a node is certainly off: informs the voters, and requests votes at once. If
+    /// `is_one_of_two` is set, that node's vote is assumed.
     pub(crate) fn on_fenced(&mut self, now: Instant, base: &mut Base, node: String, epoch: u64, is_one_of_two: bool) {
         self.tell_all(base, &Said::Fenced { node: node.clone(), epoch });
         self.claim.note_epoch(epoch);
@@ -577,25 +594,28 @@ impl Members {
         self.ask_now(now);
     }
 
-    /// The vote of the other node counts as given, unless it has had other voters in force: with a third one it could win when it is back.
+    /// Assumes the vote of the peer of a two-node cluster, unless the peer had a different active voter set. With a
+    /// third node, it could win when it returns.
     fn stand_in_for(&mut self, other: Unasked) {
         let is_same = self.counts.agrees(other.node(), self.claim.voters().digest()) != Some(false);
         if is_pair(self.claim.voters().len()) && is_same && !self.tells_of_a_third() {
             self.claim.stand_in_for(other.node().to_string());
             match other {
                 Unasked::Off(node) => self.left = Some(node),
-                // It may be well, and cut off.
+                // The peer may be alive and only unreachable.
                 Unasked::Keeps(node) => self.kept_by = Some(node),
             }
         }
     }
 
-    /// It counts two nodes, and says that its file has more: the other one may go by those from then on.
+    /// Whether this node counts two voters but announces a configuration with more. The peer may switch to the larger
+    /// set from then on.
     fn tells_of_a_third(&self) -> bool {
         self.new_voters.as_ref().is_some_and(|new| outgrows_pair(self.claim.voters().len(), new.len()))
     }
 
-    /// The daemon of this node ends, and it runs nothing. Of two nodes the other one counts on that: it goes on without this one's vote, and need not have it fenced.
+    /// Announces that this node's daemon is shutting down and runs nothing. With two nodes, the peer relies on this: it
+    /// continues without this node's vote and need not fence it.
     pub(crate) fn say_last_word(&self, base: &mut Base) {
         if is_pair(self.claim.voters().len()) {
             let (node, epoch) = (self.claim.me().to_string(), self.claim.highest());

@@ -1,4 +1,5 @@
-//! A worker whose resource is paused, among nodes that answer at once: lease 3 s, stop budget 1 s, heartbeat 1 s.
+//! Tests of a paused resource, with peers that reply at once. The lease time is 3 s, the stop budget 1 s and the
+//! heartbeat 1 s.
 
 use super::*;
 use crate::lease::{FOR_EVER, Kind};
@@ -20,7 +21,7 @@ fn resume(version: u64) -> Pause {
     Pause { version, node: "b".into(), paused: None }
 }
 
-/// It runs here, and has been paused for more than a heartbeat.
+/// A cluster in which the resource runs on this node and has been paused for more than a heartbeat.
 fn paused() -> Cluster {
     let mut cluster = Cluster::new(Role::Primary, &["b", "c"], "", "");
     cluster.wait(ms(500));
@@ -59,7 +60,7 @@ fn part(pause: Pause) -> LeasePart {
     LeasePart { pause, ..Cluster::part(None) }
 }
 
-/// A worker that finds the resource running, as an earlier one has left it.
+/// A worker that finds the resource running, left by an earlier worker.
 fn found_running(role: Role, part: LeasePart) -> Bench {
     Bench::of(assignment(role, part), Some(Script { runs: true, ..Script::GOOD }))
 }
@@ -86,7 +87,8 @@ fn with_a_majority_that_keeps_its_votes_an_isolated_primary_goes_on_while_it_is_
     cluster.wait(s(100));
     assert_eq!(calls(&cluster, Hook::Stop), 0);
     assert_eq!(cluster.lease().lease_ends(), Some(FOR_EVER));
-    // After the pause as well: it could not renew, and nobody else could start.
+    // The resource also keeps running after the pause: this node could not renew an unpinned lease, and no other node
+    // can start it.
     cluster.order(Order::Pause(resume(2)));
     cluster.wait(s(100));
     assert_eq!(calls(&cluster, Hook::Stop), 0);
@@ -165,7 +167,7 @@ fn a_worker_takes_up_what_was_left_running_and_asks_for_votes_that_are_kept() {
 
 #[test]
 fn after_the_pause_what_was_left_running_has_the_time_of_a_lease_from_the_first_question_on() {
-    // The second is a pause that would have ended by itself, later than somebody has ended it.
+    // The second case is a timed pause that an operator ends early.
     for kept_until in [FOR_EVER, START + s(500)] {
         let mut cluster = Cluster::paused_since(pause(1), kept_until, &[]);
         cluster.peer("b").is_up = true;
@@ -238,7 +240,7 @@ fn a_secondary_that_is_told_so_stops_what_it_finds_though_it_is_paused_and_once(
     bench.order(Order::MustStop);
     bench.wait(s(2));
     assert_eq!((bench.calls(Hook::Stop), bench.state()), (1, State::Stopped));
-    // What an operator starts then is left alone.
+    // A resource that an operator starts afterwards is left alone.
     bench.script.as_mut().unwrap().runs = true;
     bench.wait(s(30));
     assert_eq!((bench.calls(Hook::Stop), bench.state()), (0, State::Run));
@@ -311,7 +313,7 @@ fn a_node_more_does_not_end_a_lease_that_the_kept_votes_of_fewer_still_carry() {
     cluster.wait(ms(500));
     cluster.order(Order::Pause(pause(1)));
     cluster.wait(s(10));
-    // Of three nodes two keep their votes; of four that would be too few.
+    // Two of three nodes have pinned their votes. Of four nodes, that would be too few.
     assert_eq!((cluster.lease().kept(), cluster.bench.state()), (2, State::Run));
     let new = lease_config(&["b", "c", "d"], "", "").resources.remove(0);
     let digest = crate::lease::Voters::of(&new).digest();

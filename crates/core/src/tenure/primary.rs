@@ -1,7 +1,8 @@
-//! The primary: when to start, when to stop again, when to give the role up.
+//! The primary role: when to start the resource, when to stop it, and when to give up the role.
 //!
-//! At every heartbeat it asks `status`. It starts only with the lease (there is none among originals), and when no node in reach runs the resource. It
-//! gives up when starting does not help and another node could have it, and when a better primary is there.
+//! The primary runs `status` at every heartbeat. It starts the resource only with the lease (except in legacy mode,
+//! which has none), and only if no reachable node runs it. It gives up the role if starting keeps failing and another
+//! node could take over, or if there is a better primary.
 
 use alloc::format;
 use alloc::string::{String, ToString};
@@ -29,63 +30,64 @@ use crate::wire::peer::Heard;
 #[derive(Debug, Default)]
 pub(crate) struct Primary {
     next_heartbeat: Instant,
-    /// The other nodes, where they are originals. With the lease they are the business of [`Members`].
+    /// The other nodes in legacy mode. In lease mode, [`Members`] manages them.
     originals: Option<Secondaries>,
-    /// The last `status` found that the resource does not run; it is to be started as soon as that is allowed.
+    /// The last `status` did not find the resource running, so it is to be started as soon as that is allowed.
     wants_start: bool,
-    /// What the script said last, of a `start` or a `status`, means that the resource runs.
+    /// The last result of `start` or `status` means that the resource runs.
     believed_running: bool,
-    /// A tenure before this one had the lease, and the script has said nothing since.
+    /// An earlier role machine held the lease, and `status` has not answered since.
     is_heir: bool,
     /// It has run or started the resource, or was forced to: the eligibility test no longer applies.
     is_incumbent: bool,
-    /// When it has ended by itself.
+    /// The times at which the resource exited unexpectedly.
     ends: Complaints,
-    /// It has just done so.
+    /// The resource has just exited unexpectedly.
     has_ended: bool,
-    /// When it was told last that this is too often.
+    /// When a crash loop was last logged.
     told_ends: Option<Instant>,
-    /// Starting does not help, which was told, and no other node can take it over: when it is tried again.
+    /// When to try the next start. Set, and logged, once all attempts have failed and no other node can take over.
     tries_again_at: Option<Instant>,
-    /// `start` has ended and the `status` that follows it at once has not: that one counts no attempt.
+    /// `start` has finished, and the `status` that directly follows it has not. That `status` does not lead to another
+    /// attempt.
     just_started: bool,
-    /// The last `start` has failed: some of it may run.
+    /// The last `start` has failed, so the resource may be partly running.
     runs_in_part: bool,
-    /// With the lease: when what runs without it was told to stop, last.
+    /// Lease mode: when a stop was last ordered because the resource runs without the lease.
     stopped_without: Option<Instant>,
-    /// The first and the last time that the script could not be asked, though the resource ran when it last answered.
+    /// The first and the last time that `status` could not be started, while the resource was last known to be running.
     unasked: Option<(Instant, Instant)>,
-    /// Since when another node would start it.
+    /// Since when another node has been ready to take over.
     standby_since: Option<Instant>,
-    /// Since when the start waits for what other nodes say of themselves.
+    /// Since when the start has been waiting because a peer reports that the resource may be running there.
     waits_for_others: Option<Instant>,
     wait: Option<Wait>,
     outranked: Option<GiveUp>,
 }
 
-/// What the start waits for.
+/// The reason why the start is delayed.
 #[derive(Debug)]
 struct Wait {
     why: String,
     since: Instant,
-    /// The administrator was told.
+    /// The reason has been logged.
     is_told: bool,
 }
 
-/// Whether the resource is started now.
+/// The decision whether to start the resource now.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum MayStart {
-    /// It runs, or what runs at the moment will tell whether it does.
+    /// No start is wanted now: the resource runs, or a pending hook or handover must finish first.
     NotAsked,
-    /// Not before this is over.
+    /// The start must wait, for this reason.
     Waits(String),
-    /// It was tried as often as it may.
+    /// All allowed start attempts have been used.
     TooManyAttempts(u32),
     Yes,
 }
 
 impl Primary {
-    /// `replaces` is the original whose failure made this node primary.
+    /// `replaces` is the legacy node whose failure made this node primary.
     pub(crate) fn new(now: Instant, base: &Base, replaces: Option<&Address>, lease: Option<&LeasePart>) -> Self {
         Self {
             next_heartbeat: now,
@@ -97,17 +99,17 @@ impl Primary {
         }
     }
 
-    /// Another node is primary, and better.
+    /// Records that this node must give up its role to another primary.
     pub(crate) fn outranked_by(&mut self, give_up: GiveUp) {
         self.outranked = Some(give_up);
     }
 
-    /// Nothing waits to be done at the next heartbeat but what is done at each.
+    /// Whether the next heartbeat has only the regular work to do.
     pub(crate) const fn is_calm(&self) -> bool {
         self.believed_running && !self.wants_start && !self.just_started && self.outranked.is_none()
     }
 
-    /// After a routine: when the next heartbeat is due.
+    /// Sets the time of the next heartbeat, on leaving the steady path.
     pub(crate) const fn wake(&mut self, at: Instant) {
         self.next_heartbeat = at;
     }
@@ -117,13 +119,14 @@ impl Primary {
         self.next_touch(base).min(alone.unwrap_or(FOR_EVER))
     }
 
-    /// When [`stay_in_touch`](Self::stay_in_touch) wants to be called next.
+    /// When [`stay_in_touch`](Self::stay_in_touch) must be called next.
     pub(crate) fn next_touch(&self, base: &Base) -> Instant {
         let answer = self.originals.as_ref().and_then(|originals| originals.next_answer(&base.resource));
         self.next_heartbeat.min(answer.unwrap_or(FOR_EVER))
     }
 
-    /// While the resource is stopped at the end: an original that hears nothing might take over before that is done.
+    /// Keeps sending heartbeats to legacy nodes during the final stop. Without them, a legacy node might take over
+    /// before the resource has stopped.
     pub(crate) fn stay_in_touch(&mut self, now: Instant, base: &mut Base) {
         let is_due = now >= self.next_heartbeat;
         if is_due {
@@ -137,7 +140,7 @@ impl Primary {
         }
     }
 
-    /// The other nodes, where they are originals.
+    /// The other nodes in legacy mode.
     pub(crate) const fn originals(&mut self) -> Option<&mut Secondaries> {
         self.originals.as_mut()
     }
@@ -146,13 +149,14 @@ impl Primary {
         self.originals.as_ref().map_or_else(Vec::new, Secondaries::reports)
     }
 
-    /// Whether nobody has heard this node for too long; the lease says that by itself. It is asked before any news are heard: after this process was
-    /// frozen, they are old.
+    /// Legacy mode: checks whether this node has been out of contact for too long. (A lease covers that by itself.)
+    /// This runs before any input is handled, because input is outdated after this process was frozen.
     pub(crate) fn look_at_the_clock(&mut self, now: Instant, base: &Base) -> Option<GiveUp> {
         self.originals.as_mut()?.look_at_the_clock(now, &base.resource)
     }
 
-    /// What is due by now: the next `status`, a start that was waited for, a stop without the lease. Says when the role is to be given up.
+    /// Does what is due: the next `status`, a delayed start, or the stop of a resource without the lease. Returns a
+    /// reason if the role must be given up.
     pub(crate) fn on_timer(&mut self, now: Instant, base: &mut Base, members: Option<&Members>) -> Option<GiveUp> {
         if let Some(originals) = &mut self.originals {
             originals.mind_beginning(now, &base.resource);
@@ -170,7 +174,7 @@ impl Primary {
             self.next_heartbeat = next_beat(self.next_heartbeat, now, base.heartbeat());
             self.beat(now, base);
         }
-        // Without another node that would start it nothing is won.
+        // Giving up helps only if another node would start the resource.
         let has_standby = members.is_none_or(Members::has_standby);
         self.standby_since = has_standby.then(|| self.standby_since.unwrap_or(now));
         if let Some(silence) = self.is_helpless(now, base) {
@@ -195,17 +199,17 @@ impl Primary {
         base.eligibility().veto(|| members.has_alternative()).map(|why| GiveUp::Ineligible(why.to_string()))
     }
 
-    /// For how long the script could not be asked, when that is too long: the resource may have died since, and no other node may start it
-    /// while this one holds the lease.
+    /// How long the script could not be started, if that has lasted too long. The resource may have died in the
+    /// meantime, and no other node can start it while this one holds the lease.
     fn is_helpless(&self, now: Instant, base: &Base) -> Option<Duration> {
         let patience = (base.heartbeat() * base.resource.attempts).max(MIN_SCRIPT_PATIENCE);
-        // A script that was missing everywhere may be back here, too, when another node has it again.
+        // Require a failure since a standby became ready: a script that was missing on all nodes may be back here too.
         let (since, _) = self.unasked.filter(|(_, last)| self.standby_since.is_some_and(|standby| standby <= *last))?;
         let silence = now.since(since);
         (self.originals.is_none() && !base.is_paused() && silence >= patience).then_some(silence)
     }
 
-    /// What runs here, started by whomever, though this node has not got the lease, may run elsewhere as well.
+    /// Stops a resource that runs here without the lease, whoever started it, because it may be running elsewhere too.
     fn stop_without_lease(&mut self, now: Instant, base: &mut Base, members: Option<&Members>) {
         let is_let = members.is_none() || base.ward.permit().is_some();
         if is_let || base.state == State::Stopped {
@@ -217,7 +221,7 @@ impl Primary {
         }
         self.stopped_without = Some(now);
         self.wants_start = false;
-        // An earlier tenure has run it under a lease that may be over at any moment.
+        // An earlier role machine ran the resource under a lease that may expire at any moment.
         if base.must_stop {
             base.ward.tell(Command::Hurry);
         }
@@ -246,7 +250,8 @@ impl Primary {
                 self.leave_alone(now, base)
             }
             Hook::Status => {
-                // One that takes too long to answer tells of the machine.
+                // Only an exit code counts here: a `status` that times out indicates a problem of the host, not of the
+                // resource.
                 let is_answer = matches!(finished.outcome, Outcome::Ended(Exit::Code(_)));
                 let answer = answer_of(&finished.outcome);
                 if is_answer && answer != State::Run && self.believed_running && !self.just_started && !base.is_paused()
@@ -269,7 +274,8 @@ impl Primary {
             base.set_state(State::Run);
             base.watch(true);
         } else if !just_started {
-            // A stop that failed and a status that knows nothing: it may still run.
+            // After a failed stop, an inconclusive `status` leaves the state failed, because the resource may still
+            // run.
             if base.state != State::Failed || answer == State::Stopped {
                 base.set_state(answer);
             }
@@ -277,14 +283,16 @@ impl Primary {
         self.wants_start = answer != State::Run && !just_started;
     }
 
-    /// How often it has ended by itself of late, when that is too often. One that has stayed up for longer than that takes on average is well again.
+    /// The number of recent unexpected exits, if the resource is in a crash loop. It counts as recovered once it has
+    /// stayed up for `OFTEN_WITHIN` / `OFTEN`.
     pub(crate) fn ended_often(&self, now: Instant) -> Option<u32> {
         let stays_up = self.ends.within(now, OFTEN_WITHIN / OFTEN) == 0;
         Some(self.ends.within(now, OFTEN_WITHIN)).filter(|times| *times >= OFTEN && !stays_up)
     }
 
-    /// Whatever keeps the script from being started (the machine is out of processes, the file is gone) is no news of the resource: what runs
-    /// goes on, until it has lasted for too long ([`is_helpless`](Self::is_helpless)).
+    /// Leaves the resource as it is when the script cannot be started, for example because the host is out of processes
+    /// or the file is missing. That says nothing about the resource, so it keeps running until the problem has lasted
+    /// too long ([`is_helpless`](Self::is_helpless)).
     fn leave_alone(&mut self, now: Instant, base: &mut Base) {
         self.just_started = false;
         self.wants_start = false;
@@ -295,7 +303,7 @@ impl Primary {
         }
     }
 
-    /// News of a connection to an original.
+    /// Handles an event of a connection to a legacy node.
     pub(crate) fn on_link(&mut self, now: Instant, base: &mut Base, link: SessionId, event: SessionEvent) {
         let Some(originals) = &mut self.originals else { return };
         let is_answer = matches!(event, SessionEvent::Answer { .. });
@@ -329,7 +337,8 @@ impl Primary {
         if !matches!(base.state, State::Run | State::Starting | State::Failed) || base.is_calling(Hook::Stop) {
             return;
         }
-        // One that is stopping may have found no more than a script that gives no answer: no reason to stop what runs well here.
+        // Ignore a remote that is only stopping: its `status` may just have been inconclusive, which is no reason to
+        // stop a healthy resource here.
         if let Some((remote, state)) = self.originals.as_ref().and_then(Secondaries::that_runs) {
             base.event(Event::RemoteRunsToo { remote: remote.clone(), state });
             self.wants_start = false;
@@ -350,13 +359,14 @@ impl Primary {
             MayStart::Yes | MayStart::TooManyAttempts(_) => None,
         };
         if let Some(why) = wait.as_ref().filter(|_| !base.is_paused() && core::mem::take(&mut self.runs_in_part)) {
-            // Another node may run it while that lasts.
+            // Stop what the failed start has left, because another node may run the resource during the wait.
             base.stop_now(format!("its start has failed, and another one waits: {why}"));
         }
         self.tell_wait(now, base, wait);
         match verdict {
             MayStart::NotAsked | MayStart::Waits(_) => return None,
-            // What keeps it from running may be over at any moment, here as well.
+            // No other node can take over, and the cause of the failure may disappear at any moment, so keep trying
+            // here.
             MayStart::TooManyAttempts(attempts) if members.is_some_and(|members| !members.has_standby()) => {
                 if self.tries_again_at.is_some_and(|at| now < at) {
                     return None;
@@ -382,7 +392,8 @@ impl Primary {
         None
     }
 
-    /// One that is always started again looks well to who looks now and then, and may do better on another node.
+    /// Gives up the role in a crash loop if a standby is ready, and otherwise logs it. A resource that is always
+    /// restarted looks healthy to an occasional observer, and may do better on another node.
     fn mind_ends(&mut self, now: Instant, base: &mut Base, members: Option<&Members>) -> Option<GiveUp> {
         let times = self.ended_often(now).filter(|_| core::mem::take(&mut self.has_ended))?;
         if members.is_some_and(Members::has_standby) {
@@ -395,7 +406,8 @@ impl Primary {
         None
     }
 
-    /// Tells what the start waits for when that lasts: the others' answers come one after the other, each with less to wait for.
+    /// Logs why the start is delayed, once the same reason has lasted half a heartbeat. Replies arrive one by one, so
+    /// the reason changes quickly at first.
     fn tell_wait(&mut self, now: Instant, base: &mut Base, wait: Option<String>) {
         if self.wait.as_ref().map(|wait| &wait.why) != wait.as_ref() {
             self.wait = wait.map(|why| Wait { why, since: now, is_told: false });
@@ -409,7 +421,7 @@ impl Primary {
         }
     }
 
-    /// The decision to start.
+    /// Decides whether to start the resource now.
     fn may_start(&self, now: Instant, base: &Base, members: Option<&Members>) -> MayStart {
         if !self.wants_start || base.is_busy() || base.hands_over {
             return MayStart::NotAsked;
@@ -427,25 +439,27 @@ impl Primary {
         }
     }
 
-    /// Notes since when other nodes say that the resource may run there, though the lease is held here: each start waits for the same end.
+    /// Records since when peers have reported that the resource may run there although the lease is held here, so that
+    /// all start attempts share one deadline.
     fn mind_others(&mut self, now: Instant, base: &Base, members: Option<&Members>) {
         let says_so =
             !base.is_paused() && members.is_some_and(|members| members.holds(now) && members.that_runs().is_some());
         self.waits_for_others = says_so.then(|| self.waits_for_others.unwrap_or(now));
     }
 
-    /// A node that says that the resource may run there, as long as it is waited for. The lease is held here, so that node has to stop what it
-    /// has, and its time for that is bounded; one that reports "stopping" for longer has another trouble, and keeps nobody from starting. Only a
-    /// primary that runs the resource is waited for without end: an operator has answered for it.
+    /// The reason to delay the start if a peer reports that the resource may run there. The lease is held here, so that
+    /// peer must stop it within a bounded time. A peer that reports "stopping" for longer has another problem, and no
+    /// longer delays the start. Only a primary that runs the resource is waited for indefinitely, because an operator
+    /// has forced it.
     fn others_may_run(&self, now: Instant, base: &Base, members: &Members) -> Option<String> {
         let (remote, role, state) = members.that_runs()?;
-        // It notices at its next heartbeat, and what runs there without a lease gets a clean `stop`.
+        // The peer notices at its next heartbeat, and then runs a clean `stop` for the resource that has no lease.
         let patience = base.patience_with_others(base.heartbeat() + base.resource.stop_timeout);
         let is_patient = self.waits_for_others.is_none_or(|since| now.since(since) < patience);
         (is_patient || (role, state) == (Role::Primary, State::Run)).then(|| format!("{remote} reports {state}"))
     }
 
-    /// What the start waited for when that was decided last.
+    /// The reason why the start was delayed at the last decision.
     pub(crate) fn waits_for(&self) -> Option<&str> {
         self.wait.as_ref().filter(|_| self.wants_start).map(|wait| wait.why.as_str())
     }
@@ -458,16 +472,17 @@ fn why_leave_network(base: &Base, members: &Members) -> Option<GiveUp> {
     members.answers().any(|(_, heard)| is_better(heard)).then(|| GiveUp::NetworkLost(why.clone()))
 }
 
-/// Between starts that have not helped so far: the history shall still show how it began.
+/// The minimum delay between further starts once all attempts have failed, so that retries do not push the first
+/// failure out of the history.
 const VAIN_PAUSE: Duration = Duration::from_secs(5);
 
-/// A resource that has ended by itself so often is nothing that mends itself,
+/// Crash loop: this many unexpected exits within `OFTEN_WITHIN`. The primary then gives up if a standby is ready.
 const OFTEN: u32 = 5;
-/// if that was within this time.
+/// The period in which unexpected exits count towards a crash loop.
 const OFTEN_WITHIN: Duration = Duration::from_secs(10 * 60);
 
-/// A primary whose script cannot be started goes on for so long at least: a machine may be out of processes for a moment, and a file be
-/// missing while it is replaced.
+/// The minimum time for which a primary continues when its script cannot be started. A host may be out of processes for
+/// a moment, and a file may be missing while it is replaced.
 const MIN_SCRIPT_PATIENCE: Duration = Duration::from_secs(10);
 
 #[cfg(test)]

@@ -1,4 +1,5 @@
-//! Decides whether the next heartbeats would be like the last one ([`Routine`]), and how the tenure goes on after them.
+//! Decides whether the next heartbeats would only repeat the last one ([`Routine`]), and how the role machine resumes
+//! after the steady path.
 
 use super::session::SessionId;
 use super::{Duty, SessionEvent, Tenure};
@@ -8,20 +9,23 @@ use crate::routine::{REST_BEATS, Routine};
 use crate::time::{Duration, Instant};
 use crate::types::State;
 
-/// Nothing must have been worth a word for so many heartbeats.
+/// A resource becomes steady after this many heartbeats without an event worth logging.
 const CALM_BEATS: u32 = 3;
 
-/// One of many resources is calm sooner, and news of other nodes do not count: those come for all at once, and their guardians shall sleep on.
+/// The shorter wait on a node with many resources. Events about peers do not count there: they affect all resources at
+/// once, and the workers should stay asleep.
 const MANY_CALM_BEATS: u32 = 1;
 
-/// With a shorter heartbeat there is no routine: what a busy machine is late by would end it all the time.
+/// The steady path is not used with a shorter heartbeat, because the normal delays of a busy host would end it all the
+/// time.
 const LEAST_HEARTBEAT: Duration = Duration::from_millis(100);
 
-/// A call of `status` that is to be ended is waited for this part of a heartbeat.
+/// A `status` run of the steady path that is being terminated is awaited for the heartbeat interval divided by this
+/// number.
 const HOLD_PARTS: u32 = 4;
 
 impl Tenure {
-    /// What is done at each heartbeat as long as nothing changes; `None`: something is under way.
+    /// The plan for each heartbeat while nothing changes. `None` if something is in progress.
     pub(crate) fn routine(&self, now: Instant) -> Option<Routine> {
         let (base, heartbeat) = (&self.base, self.base.heartbeat());
         let is_busy = self.is_attended
@@ -37,11 +41,12 @@ impl Tenure {
         }
         let members = self.members.as_deref()?;
         let (status, beats) = match (&self.duty, base.state) {
-            // One that has ended often is told of until it stays up.
+            // A resource in a crash loop is not steady: it is reported until it stays up.
             (Duty::Primary(primary), State::Run) if primary.is_calm() && primary.ended_often(now).is_none() => {
                 (Some(0), 1)
             }
-            // A primary that only answers is heard of by those answers alone.
+            // If the primary replies but sends no heartbeats to this node, those replies are the only sign that it is
+            // alive.
             (Duty::Secondary(secondary), _) if !secondary.hears_primary() && members.primary_answered().is_some() => {
                 return None;
             }
@@ -51,26 +56,27 @@ impl Tenure {
             (Duty::Watchdog { hears_primary: true }, State::Run) => (None, REST_BEATS),
             _ => return None,
         };
-        // One that waits among the chores is called there.
+        // A deferred `status` will be run by the worker, so the steady path must not run one.
         let status = status.filter(|_| !base.is_calling(Hook::Status));
         let (sessions, lease, due) = members.routine(now, base)?;
         let ends = members.calls_again(now, heartbeat).into_iter().chain(base.watch.asks_again(now, heartbeat)).min();
         Some(Routine { sessions, beats, lease, status, status_beats: base.watch.status_beats(heartbeat), due, ends })
     }
 
-    /// Whether this says only that a node which was not there before still is not.
+    /// Discards an event that only shows that an unreachable peer is still unreachable. Returns whether it did.
     pub(crate) fn shrugs_off(&mut self, session: SessionId, event: &SessionEvent) -> bool {
         matches!(event, SessionEvent::Failed(_) | SessionEvent::NotListening(_) | SessionEvent::Refused { .. })
             && self.members.as_mut().is_some_and(|members| members.forget_attempt(session))
     }
 
-    /// The routine has renewed the lease until then.
+    /// Records that the steady path has renewed the lease until `until`.
     pub(crate) fn carried_on(&mut self, now: Instant, until: Instant) {
         self.members.iter_mut().for_each(|members| members.carried_on(now, until));
         self.base.ward.note_deadline(until);
     }
 
-    /// The routine is over: the others hear at once how it stands here. `said`: by `status`, which was news and has been told. `is_called`: it still runs.
+    /// Leaves the steady path, and sends this node's state to the peers at once. `said` is a changed result of `status`
+    /// that has already been logged. `is_called` means that a `status` is still running.
     pub(crate) fn wake(&mut self, now: Instant, status_at: Instant, said: Option<Exit>, is_called: bool) {
         match &mut self.duty {
             Duty::Primary(primary) => primary.wake(status_at),

@@ -1,5 +1,5 @@
-//! The secondary: makes sure that the resource does not run here, and tells a primary that asks.
-//! Whether it takes over is decided in the supervisor ([`crate::supervisor`]), which hears the primary fall silent.
+//! The secondary role: makes sure that the resource does not run on this node, and reports its state to a primary that
+//! asks. The supervisor ([`crate::supervisor`]) detects the loss of the primary and decides whether to take over.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -19,17 +19,18 @@ use crate::types::State;
 #[derive(Debug, Default)]
 pub(crate) struct Secondary {
     next_heartbeat: Instant,
-    /// An original that is primary.
+    /// The connection from a legacy primary.
     served: Served,
-    /// The primary that the supervisor hears, with the lease.
+    /// Lease mode: the primary whose heartbeats the supervisor receives.
     pub(super) primary: Option<String>,
-    /// The one that the script knows of. One that was back before that could be told was not away.
+    /// The primary that the script was last notified of. If a primary returns before its loss was reported, the script
+    /// is not notified.
     script_knows: Option<String>,
-    /// The `status` under way checks the work of a `stop`, which claimed success or not.
+    /// Set while the pending `status` verifies a `stop`. The value is whether that `stop` reported success.
     confirms: Option<bool>,
-    /// What `status` said after the last `stop`, when that was not "stopped".
+    /// The state that `status` reported after the last `stop`, if it was not "stopped".
     left_by_stop: Option<State>,
-    /// The last `status` that could be asked said "stopped".
+    /// The last `status` that could be started reported "stopped".
     seen_stopped: bool,
 }
 
@@ -38,12 +39,13 @@ impl Secondary {
         Self { next_heartbeat: now, ..Self::default() }
     }
 
-    /// The resource is known not to run here. Whether a primary is heard does not matter: the supervisor minds complaints, and turns to start it.
+    /// Whether the resource is known not to run here. It does not matter whether a primary is heard: the supervisor
+    /// handles complaints and start slots.
     pub(crate) const fn is_calm(&self) -> bool {
         self.seen_stopped && self.confirms.is_none() && self.left_by_stop.is_none()
     }
 
-    /// After a routine: when the next heartbeat is due.
+    /// Sets the time of the next heartbeat, on leaving the steady path.
     pub(crate) const fn wake(&mut self, at: Instant) {
         self.next_heartbeat = at;
     }
@@ -70,19 +72,20 @@ impl Secondary {
 
     pub(crate) fn on_finished(&mut self, base: &mut Base, finished: &Finished) {
         match finished.hook {
-            // Whatever `stop` says of itself, `status` tells what came of it.
+            // Verify every `stop` with `status`, whatever its exit code.
             Hook::Stop | Hook::Kill => {
                 self.confirms = Some(finished.outcome.is_success());
                 base.call(Hook::Status, "stop has ended");
             }
-            // Nobody has started it since, and a `stop` could not be started either.
+            // Do not try to stop: nobody has started the resource since it was seen stopped, and a `stop` could not be
+            // spawned either.
             Hook::Status if finished.outcome.is_unasked() && self.seen_stopped => base.set_state(State::Unknown),
             Hook::Status => {
                 let found = answer_of(&finished.outcome);
                 self.seen_stopped = found == State::Stopped;
                 match self.confirms.take() {
                     _ if found == State::Stopped => {
-                        // What runs from now on somebody has started on purpose.
+                        // If the resource runs after this point, somebody has started it on purpose.
                         base.must_stop = false;
                         self.left_by_stop = None;
                         base.set_state(State::Stopped);
@@ -103,9 +106,9 @@ impl Secondary {
             }
             return base.set_state(found);
         }
-        // What the last `stop` left as it was is stopped again at every heartbeat; its state stays the same meanwhile.
+        // If the last `stop` had no effect, it is repeated at every heartbeat without changing the state.
         if self.left_by_stop != Some(found) {
-            // A killed primary has left it, and another node may have started it since.
+            // A killed primary has left the resource running, and another node may have started it since.
             if found == State::Run && base.must_stop {
                 base.event(Event::RunsWithoutLease);
             }
@@ -114,14 +117,15 @@ impl Secondary {
         }
         let can_hurry = base.resource.kill_timeout.is_some() || matches!(base.resource.exec, Program::Parts(_));
         if base.must_stop && can_hurry {
-            // The lease under which it runs is renewed by nobody, and may be over at any moment.
+            // Nobody renews the lease under which the resource runs, so it may expire at any moment.
             base.ward.tell(Command::Hurry);
             return base.stop_now("it runs under a lease that nobody renews");
         }
         base.call(Hook::Stop, "a secondary does not run the resource");
     }
 
-    /// A script that knows no "stopped" is believed when its `stop` succeeds; one that says "runs" is believed, too.
+    /// Handles a `status` that does not report "stopped" after a `stop`. If `status` is inconclusive, a successful
+    /// `stop` is believed. If it reports that the resource runs, the stop has failed.
     fn after_stop(&mut self, base: &mut Base, stop_succeeded: bool, found: State) {
         let may_run = !stop_succeeded || found == State::Run;
         if may_run && base.state != State::Failed {
@@ -136,7 +140,7 @@ impl Secondary {
         self.served.reconfigure(now, base);
     }
 
-    /// Tells the script that a primary has connected to this node, or is gone.
+    /// Notifies the script that a primary has connected to this node, or has disconnected.
     fn tell_of_primary(&mut self, base: &mut Base) {
         if self.script_knows.take_if(|known| Some(&*known) != self.primary.as_ref()).is_some() {
             base.call(Hook::Disconnect, "connection from the primary lost");
@@ -147,17 +151,19 @@ impl Secondary {
         }
     }
 
-    /// With the lease: whether a primary is connected to this node.
+    /// Lease mode: whether a primary is connected to this node.
     pub(crate) const fn hears_primary(&self) -> bool {
         self.primary.is_some()
     }
 
-    /// News of an original that is primary, and may ask for the state here.
+    /// Handles an input from a legacy primary, which may ask for this node's state.
     pub(crate) fn hear_original(&mut self, now: Instant, base: &mut Base, said: OriginalInput) {
         let state = match base.state {
-            // A primary that waits for us must not start before that, however long `status` takes.
+            // Until the first `status` has finished, report "stopping", so that a waiting primary does not start
+            // however long that takes.
             _ if !base.has_status() => State::Stopping,
-            // Nor start what is known to run here, though it was to be stopped.
+            // If the resource is known to run here after a failed stop, report "run", so that the primary does not
+            // start it.
             State::Failed if self.left_by_stop == Some(State::Run) => State::Run,
             state => state,
         };

@@ -1,4 +1,4 @@
-//! A conversation of a tenure with another node: its number, and what may happen in it.
+//! A session between a role machine and another node: its id, its events, and its summary in `status`.
 
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -7,48 +7,48 @@ use crate::types::Role;
 use crate::types::State;
 use crate::wire::peer::Heard;
 
-/// Names one attempt to connect, and the session that comes of it; never used twice within a tenure.
+/// Identifies one connection attempt and the resulting session. Never used twice within a role machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SessionId(pub u64);
 
-/// News from a connection to another node.
+/// An event of a session with another node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SessionEvent {
     /// Both handshakes are done.
     Up,
-    /// Protocol 1: the other side has welcomed us and says that it is this node.
+    /// Protocol 1: the peer has accepted the session and identified itself with this name.
     Welcome(String),
-    /// Protocol 1: it has answered a beat.
+    /// Protocol 1: the peer has replied to a heartbeat.
     Heard(Box<Heard>),
-    /// The remote does not want us.
+    /// The peer has refused the session.
     Refused {
-        /// In its words.
+        /// The reason that the peer gave.
         message: String,
-        /// Its priority, when it is a primary with a better one.
+        /// The peer's priority, if it is a primary with a better one.
         priority: Option<i32>,
     },
-    /// The remote answered a heartbeat: with the state there, or with an error number.
+    /// Protocol 0: the peer has replied to a heartbeat, with its state or an error number.
     Answer {
         /// The number of the heartbeat.
         seq: u64,
         /// The state, or an error number.
         state: Result<State, i16>,
     },
-    /// Protocol 1: its link has died without a word, and a new one works.
+    /// Protocol 1: the session's link has failed silently, and a new link works.
     Dead,
     /// The host is up, and nothing listens on the port.
     NotListening(String),
-    /// It could not be made, or is gone.
+    /// The session could not be established, or was lost.
     Failed(String),
-    /// The remote takes connections, but did not answer the handshake in time.
+    /// The peer accepts connections, but did not answer the handshake in time.
     Silent(String),
 }
 
-/// What `status` says of a remote.
+/// What `hastmonctl status` shows about a remote.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RemoteReport {
-    /// Primary and secondary: whether there is a connection.
+    /// On a primary or a secondary: whether the remote is connected.
     Connected(bool),
-    /// Watchdog: what the last poll said.
+    /// On a witness: the result of the last poll.
     Polled(Option<Role>, State),
 }

@@ -1,48 +1,51 @@
-//! How often `status` is called on a machine that has more to do than it can: a thousand scripts at each heartbeat would be what keeps it busy, and
-//! leases would be lost for them. Further apart while calls take much longer than they do otherwise, and soon as before when they do not.
+//! Backs off `status` on an overloaded host. A thousand scripts at each heartbeat would themselves cause the load, and
+//! leases would be lost because of them. The interval grows while `status` takes much longer than usual, and quickly
+//! shrinks again when it does not.
 
 use crate::time::{Duration, Instant};
 use crate::types::State;
 
-/// A call that takes so many times as long as the quickest one has waited for the machine,
+/// A `status` that takes this many times as long as the quickest one counts as slowed by the load of the host.
 const SLOW_TIMES: u32 = 8;
-/// if that is a notable part of a heartbeat.
+/// A duration or a delay counts as slow only if it exceeds the heartbeat interval divided by this number.
 const NOTABLE_PARTS: u32 = 8;
-/// It is called at every so manyth heartbeat at least: a machine that can do less than a sixteenth of it has too much to do for good.
+/// Run `status` at least once in this many heartbeats. A host that cannot manage even that is permanently overloaded.
 const MOST_BEATS: u32 = 16;
-/// A tenure that has woken late takes the machine for busy during so many heartbeats.
+/// After a role machine has woken late, the host counts as busy for this many heartbeats.
 const BUSY_BEATS: u32 = 3;
-/// The longest time between two calls, unless a heartbeat is longer.
+/// The maximum time between two `status` runs, unless the heartbeat interval is longer.
 const LONGEST: Duration = Duration::from_secs(60);
 
 #[derive(Debug)]
 pub(crate) struct Spacing {
-    /// What the script has said last: to say that a service is well often takes longer than to say that there is none.
+    /// The state that `status` last reported. Durations are compared only for the same state, because checking a
+    /// running service often takes longer than finding that there is none.
     answer: Option<State>,
-    /// Of the calls that said so.
+    /// The shortest duration of the runs that reported that state.
     quickest: Duration,
-    /// It is called at every so manyth heartbeat.
+    /// Run `status` once in this many heartbeats.
     beats: u32,
     most_beats: u32,
     not_before: Instant,
-    /// Until then the machine is known to be busy, also where no call has been quick.
+    /// The host is known to be busy until this time, even if there has been no quick run to compare with.
     busy_until: Instant,
 }
 
 impl Spacing {
-    /// Of few resources each is called at every heartbeat, however long that takes.
+    /// Creates the backoff. On a node with few resources, `status` runs at every heartbeat however long it takes.
     pub(crate) fn new(is_one_of_many: bool) -> Self {
         let (not_before, busy_until) = Default::default();
         let most_beats = if is_one_of_many { MOST_BEATS } else { 1 };
         Self { answer: None, quickest: Duration::MAX, beats: 1, most_beats, not_before, busy_until }
     }
 
-    /// The node has so many resources that they could be what keeps it busy.
+    /// Whether the node has so many resources that they could overload it.
     pub(crate) const fn is_one_of_many(&self) -> bool {
         self.most_beats > 1
     }
 
-    /// A call has ended. How much later the next one comes than it would otherwise. `answer`: what the script has said, if it came to that.
+    /// Records a finished `status`, and returns the extra delay before the next one. `answer` is the state that it
+    /// reported, if any.
     pub(crate) fn note(
         &mut self,
         now: Instant,
@@ -64,14 +67,14 @@ impl Spacing {
         later
     }
 
-    /// The tenure has woken so late.
+    /// Records how late the role machine has woken.
     pub(crate) fn note_late(&mut self, now: Instant, late: Duration, heartbeat: Duration) {
         if late > heartbeat / NOTABLE_PARTS {
             self.busy_until = now + heartbeat * BUSY_BEATS;
         }
     }
 
-    /// Whether the machine is to be spared the next call for now.
+    /// Whether the next `status` is to be skipped for now.
     pub(crate) fn spares_status(&self, now: Instant) -> bool {
         now < self.not_before
     }
@@ -107,7 +110,7 @@ mod tests {
     fn a_script_that_is_always_slow_is_called_as_ever() {
         let mut spacing = Spacing::new(true);
         assert_eq!([s(3), s(4), s(3)].map(|took| spacing.note(START, took, RUNS, s(1))), [s(0); 3]);
-        // Nor has a heartbeat of an hour anything to spare.
+        // With a heartbeat interval of an hour there is no backoff either.
         assert_eq!([ms(1), s(900)].map(|took| spacing.note(START, took, RUNS, s(3600))), [s(0); 2]);
     }
 

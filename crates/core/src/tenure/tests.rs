@@ -1,4 +1,4 @@
-//! What the workers of all roles share: how they begin and how they end.
+//! Tests of the behaviour that all roles share: how they start and how they shut down.
 
 extern crate std;
 
@@ -19,7 +19,7 @@ fn worker(role: Role, changed_from: Option<Role>, settings: &str) -> Bench {
     Bench::of(Assignment { changed_from, ..assignment(role, settings) }, None)
 }
 
-/// A primary whose resource runs, and that nobody needs to hear.
+/// A primary that runs the resource and has no other nodes.
 fn running() -> Bench {
     let mut bench = Bench::new(Role::Primary, ALONE);
     bench.ends(Hook::Status, 0);
@@ -160,7 +160,8 @@ fn a_last_stop_that_hangs_ends_within_its_limits() {
     let mut bench = running();
     bench.end();
     let since = bench.now;
-    // Each stop: 10 s, TERM, 2 s, KILL, 2 s; each status: 5 s, TERM, 2 s, KILL, 2 s, but the last is not even started: too many hang.
+    // Each `stop` takes 10 s, and each `status` 5 s, plus 2 s after TERM and 2 s after KILL. The last `status` is not
+    // started, because too many hooks hang.
     bench.wait(s(14 + 9 + 1 + 14 + 9 + 1 + 14) - ms(1));
     assert_eq!(bench.farewell, None);
     bench.wait(ms(1));
@@ -235,7 +236,7 @@ fn an_end_without_hurry_waits_for_hooks_that_take_note() {
     assert_eq!(bench.farewell, Some(Farewell::AsOrdered));
 }
 
-/// Where a node with a thousand resources is lost, that is a thousand processes for each of those events.
+/// If a node with a thousand resources is lost, each such event would start a thousand processes.
 #[test]
 fn no_process_is_started_for_an_event_that_nothing_of_the_resource_wants_to_know() {
     let role = Hook::Role { old: Role::Init, new: Role::Watchdog };
@@ -243,7 +244,7 @@ fn no_process_is_started_for_an_event_that_nothing_of_the_resource_wants_to_know
     for (exec, hears) in [
         (Program::from("/r"), [Some(role), Some(Hook::Complain)]),
         (part("process /bin/webd\nexec /r"), [Some(role), Some(Hook::Complain)]),
-        // It is taken into charge.
+        // A unit part needs the `role` event, to take control of its unit.
         (part("unit nginx"), [Some(role), None]),
         (part("process /bin/webd\naddress 192.0.2.10/24"), [None, None]),
     ] {
@@ -364,7 +365,7 @@ fn who_is_to_run_the_resource_or_must_stop_it_waits_behind_nobody_that_stands_by
     assert!(!is_urgent(Role::Secondary, None, false) && !is_urgent(Role::Watchdog, None, false));
     assert!(is_urgent(Role::Secondary, None, true), "a stop has failed");
     assert!(is_urgent(Role::Secondary, Some(Instant::from_nanos(1)), false), "a worker that held the lease has died");
-    // One that only stops what another has left running.
+    // A role machine that only stops what another one left running.
     assert!(Assignment { in_haste: true, ..assignment(Role::Secondary, ALONE) }.is_urgent());
 }
 

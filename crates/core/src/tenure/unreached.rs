@@ -1,4 +1,5 @@
-//! Why another node is not reached, and what of that was told. A host that is off may give two reasons by turns, several times a minute.
+//! Why a peer is unreachable, and which reasons have been logged. A host that is off may produce two reasons
+//! alternately, several times a minute.
 
 use alloc::collections::BTreeSet;
 use alloc::string::{String, ToString as _};
@@ -7,28 +8,29 @@ use super::base::Base;
 use crate::event::Event;
 use crate::reason::{NoContact, Reason};
 
-/// More reasons than a connection can fail for. Some have words of the other side: after that many they are told anew.
+/// The number of logged reasons to remember, which is more than the ways a connection can fail. Some reasons contain
+/// text from the peer, so after this many the set is cleared and reasons are logged again.
 const MAX_TOLD: usize = 16;
 
 #[derive(Debug, Default)]
 pub(crate) struct Unreached {
     why: Option<Reason<NoContact>>,
-    /// What the administrator knows since the node was last connected.
+    /// The reasons logged since the peer was last connected.
     told: BTreeSet<String>,
 }
 
 impl Unreached {
-    /// The reason that was found last.
+    /// The most recent reason.
     pub(crate) const fn why(&self) -> Option<&Reason<NoContact>> {
         self.why.as_ref()
     }
 
-    /// It is not reached, which is worth no word.
+    /// Records why the peer is unreachable, without logging it.
     pub(crate) fn keep(&mut self, why: Reason<NoContact>) {
         self.why = Some(why);
     }
 
-    /// It is not reached: tells each reason once.
+    /// Records why the peer is unreachable, and logs each reason once.
     pub(crate) fn tell(&mut self, base: &mut Base, remote: String, why: Reason<NoContact>) {
         if self.told.len() == MAX_TOLD {
             self.told.clear();

@@ -1,4 +1,5 @@
-//! The guardian, as its daemon knows it: what it has said last, and what it has been told since. Decides how a permit reaches it, and nothing else.
+//! The daemon's handle on a worker: the worker's last report, and the requests sent since. The only decision made here
+//! is how a permit reaches the worker.
 
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
@@ -10,16 +11,17 @@ use crate::lease::FOR_EVER;
 use crate::lease::rules::{Rule, is_off};
 use crate::time::{Duration, Instant};
 
-/// A guardian that has not answered so many briefs is stuck, and is told of no more connections and complaints: peers cause those at will.
+/// A worker with this many unanswered requests is stuck. It gets no more notifications of connections and complaints,
+/// because peers can cause any number of those.
 const MAX_UNANSWERED: usize = 32;
 
 #[derive(Debug, Default)]
 pub(crate) struct Ward {
     permit: Option<Permit>,
     unsent: Vec<Command>,
-    /// Commands wait until then: somebody else may be running the script.
+    /// Commands are held back until this time, because another process may be running the script.
     held_until: Option<Instant>,
-    /// Chores wait until then, or until something else follows them.
+    /// Deferrable hooks wait until this time, or until another command follows them.
     pub(crate) chores_at: Option<Instant>,
     told_permit: Option<Permit>,
     told_will: Option<Will>,
@@ -27,9 +29,9 @@ pub(crate) struct Ward {
     number: u64,
     unanswered: VecDeque<Sent>,
     is: Is,
-    /// When it has spoken last. `None`: it has not begun.
+    /// When the worker last reported. `None` if it has not started.
     spoke: Option<Instant>,
-    /// Its silence before then is no reason to ask.
+    /// Silence before this time is no reason to ping the worker.
     spared_until: Instant,
 }
 
@@ -41,13 +43,13 @@ struct Sent {
     commands: Vec<Command>,
 }
 
-/// A hook that changes nothing, and may wait while leases are at stake.
+/// Whether a command runs a hook that changes nothing, and so may wait while leases are at stake.
 fn is_chore(command: &Command) -> bool {
     matches!(command, Command::Run(hook, _) if *hook == Hook::Status || hook.is_notice())
 }
 
 impl Ward {
-    /// `adopted`: it has begun under the daemon before, and is doing this.
+    /// `adopted` is the status of a worker that was started by the previous daemon.
     pub(super) fn new(now: Instant, adopted: Option<Is>) -> Self {
         Self { spoke: adopted.as_ref().map(|_| now), is: adopted.unwrap_or_default(), ..Self::default() }
     }
@@ -60,7 +62,7 @@ impl Ward {
         self.spoke.is_some_and(|spoke| spoke >= at)
     }
 
-    /// Since when it owes an answer.
+    /// Since when the worker has owed a reply.
     pub(crate) fn silent_since(&self) -> Option<Instant> {
         Some(self.unanswered.front()?.at.max(self.spoke.unwrap_or_default()))
     }
@@ -69,12 +71,12 @@ impl Ward {
         self.permit
     }
 
-    /// The lease was won, renewed or lost.
+    /// Sets the permit after the lease was won, renewed or lost.
     pub(super) const fn set_permit(&mut self, permit: Option<Permit>) {
         self.permit = permit;
     }
 
-    /// It has been told of this deadline while the resource was calm.
+    /// Records a deadline that the steady path has already passed to the worker.
     pub(super) fn note_deadline(&mut self, until: Instant) {
         self.told_deadline = until;
         self.permit.iter_mut().chain(&mut self.told_permit).for_each(|permit| permit.until = permit.until.max(until));
@@ -88,7 +90,7 @@ impl Ward {
         self.permit.filter(|_| !is_off(Rule::StopAtEnd)).map(|permit| permit.until)
     }
 
-    /// What it has not acted on yet, as far as that is known.
+    /// The commands that the worker is not yet known to have handled.
     fn under_way(&self) -> impl Iterator<Item = &Command> {
         self.unanswered.iter().flat_map(|sent| &sent.commands).chain(&self.unsent)
     }
@@ -101,7 +103,7 @@ impl Ward {
         })
     }
 
-    /// The hook that runs, then those that wait.
+    /// The running hook, followed by the queued and the requested ones.
     pub(super) fn calls(&self) -> impl Iterator<Item = Hook> {
         self.is.calls.iter().copied().chain(self.asked_for())
     }
@@ -118,12 +120,13 @@ impl Ward {
         self.is.is_vital || self.asked_for().any(Hook::ends)
     }
 
-    /// Nothing runs, waits, or was left behind, and it knows all but chores that have their time.
+    /// Whether the worker is idle: no hook is running, queued or unreaped, all requests are answered, and only deferred
+    /// hooks are unsent.
     pub(super) fn is_clear(&self) -> bool {
         self.is.calls.is_empty() && !self.is.has_left_over && self.unanswered.is_empty() && self.pressing() == 0
     }
 
-    /// How many of the commands that are not sent cannot wait.
+    /// The number of unsent commands that cannot wait: all up to the last one that is not deferred.
     fn pressing(&self) -> usize {
         self.unsent
             .iter()
@@ -138,7 +141,7 @@ impl Ward {
         }
     }
 
-    /// It had nothing to say until now.
+    /// Excuses the worker's silence up to `now`, because it had nothing to report.
     pub(super) const fn spare(&mut self, now: Instant) {
         self.spared_until = now;
     }
@@ -147,18 +150,19 @@ impl Ward {
         self.held_until = until;
     }
 
-    /// It has spoken; what has happened.
+    /// Takes a report from the worker, and returns its events.
     pub(crate) fn hear(&mut self, now: Instant, Account { number, is, mut deeds }: Account) -> Vec<Deed> {
         self.unanswered.retain(|sent| sent.number > number);
         (self.is, self.spoke) = (is, Some(now));
         if self.asked_for().any(Hook::ends) {
-            // What `status` has found is about to change.
+            // Drop `status` results: a stop is pending, so they are about to become outdated.
             deeds.retain(|deed| !matches!(deed, Deed::Finished(finished, _) if finished.hook == Hook::Status));
         }
         deeds
     }
 
-    /// When it is asked for a sign of life: after two silent heartbeats, and before and at the end of its permit, for which it must be awake.
+    /// When to ping the worker: after two silent heartbeats, and shortly before and at the end of its permit, when it
+    /// must be responsive.
     fn asks_at(&self, heartbeat: Duration) -> Option<Instant> {
         let spoke = self.spoke.filter(|_| self.unanswered.is_empty())?;
         let near_end = self.permit.into_iter().flat_map(|permit| [permit.until - heartbeat / 2, permit.until]);
@@ -169,10 +173,10 @@ impl Ward {
         self.asks_at(heartbeat).into_iter().chain(self.held_until).chain(self.chores_at).min()
     }
 
-    /// What it has to be told at the end of a turn: a new deadline, and a brief.
+    /// What to send to the worker at the end of a step: a new deadline, and a request.
     pub(super) fn flush(&mut self, now: Instant, heartbeat: Duration, will: Will) -> (Option<Instant>, Option<Brief>) {
         let told = core::mem::replace(&mut self.told_permit, self.permit);
-        // A deadline overtakes briefs, so it must be right by every permit that the guardian may still go by.
+        // A deadline can overtake requests, so it must be valid for every permit that the worker may still be using.
         let is_longer = |(old, new): (Permit, Permit)| {
             (old.epoch, old.budget) == (new.epoch, new.budget) && old.until < new.until && new.until != FOR_EVER
         };
@@ -191,12 +195,12 @@ impl Ward {
             || will.is_some()
             || !commands.is_empty()
             || self.asks_at(heartbeat).is_some_and(|at| now >= at);
-        // It goes by no permit before the first brief.
+        // The first request does not count as a change, because the worker has no permit before it.
         let brief = is_due.then(|| Brief { will, ..self.brief(now, changes_permit && self.number > 0, commands) });
         (deadline, brief)
     }
 
-    /// Asks for a sign of life, unless one is owed.
+    /// A request that asks the worker for a sign of life, unless a reply is already outstanding.
     pub(crate) fn ask(&mut self, now: Instant) -> Option<Brief> {
         self.unanswered.is_empty().then(|| self.brief(now, false, Vec::new()))
     }

@@ -1,4 +1,5 @@
-//! Decides beforehand what the guardian does when its daemon is gone: wait for the next one, end the resource, or leave it as it is.
+//! Decides in advance what the worker does if its daemon is lost: wait for the next daemon, stop the resource, or leave
+//! it as it is.
 
 use super::members::Members;
 use super::{Duty, Tenure};
@@ -17,7 +18,8 @@ impl Tenure {
         match self.duty {
             Duty::Primary(_) => {
                 let kept = members.filter(|members| members.is_kept());
-                // What a majority keeps its votes for runs on with no guardian at all. That it does without the other one of two nodes is not on disk.
+                // A paused resource with a pinned quorum keeps running even without a worker. That does not apply if
+                // the vote of the other of two nodes is assumed, because the assumption is not on disk.
                 let is_left = is_left || (is_paused && kept.is_some_and(|members| members.stands_for().is_none()));
                 let waits = members.filter(|_| !is_left).map(Members::heritage);
                 Will { waits, stops: !is_left, kept: kept.map(Members::kept_of), ..will }

@@ -1,4 +1,5 @@
-//! A whole daemon of node `a` on a virtual clock, with real guardians, among made-up nodes. Nothing takes time unless the test says so.
+//! A complete daemon of node `a` on a virtual clock, with real worker state machines and simulated peers. Nothing takes
+//! time unless the test says so.
 
 mod callers;
 mod guards;
@@ -15,17 +16,18 @@ use crate::succession::Found;
 use crate::told::status;
 use crate::wire::detail::Detail;
 
-/// Inputs that follow from one: beyond that somebody spins.
+/// Maximum number of inputs that one input may trigger; more indicates an endless loop.
 const MAX_STEPS: usize = 100_000;
 
 pub(crate) struct DaemonBench {
     pub(crate) daemon: Daemon,
     pub(crate) now: Instant,
-    /// What it wanted done since the last look, and what its guardians have told the administrator.
+    /// The daemon's actions since the last check, and the events that its workers have logged.
     pub(crate) actions: Vec<Action>,
     pub(crate) host: guards::Host,
     pub(crate) others: others::Others,
-    /// A vote for this node is on disk only when the test says so, as those for others are.
+    /// If set, this node's vote for itself is written to disk only when the test says so, like its votes for other
+    /// nodes.
     pub(crate) disk_is_slow: bool,
     pub(crate) unix_now_s: u64,
     inbox: VecDeque<Input>,
@@ -33,7 +35,7 @@ pub(crate) struct DaemonBench {
 }
 
 impl DaemonBench {
-    /// Among originals.
+    /// Creates a daemon in legacy mode.
     pub(crate) fn new(settings: &str) -> Self {
         Self::of(config(settings))
     }
@@ -42,19 +44,19 @@ impl DaemonBench {
         Self::speaking(config, PeerProtocol::Legacy)
     }
 
-    /// With the lease; its record is not found yet.
+    /// Creates a daemon in lease mode whose vote record has not been loaded yet.
     pub(crate) fn without_record(config: Config) -> Self {
         Self::speaking(config, PeerProtocol::Lease)
     }
 
-    /// Of the nodes `a`, `b` and `c`.
+    /// Creates a daemon in lease mode, in a cluster of the nodes `a`, `b` and `c`.
     pub(crate) fn with_lease(here: &str, inside: &str) -> Self {
         let mut bench = Self::without_record(lease_config(&["b", "c"], here, inside));
         bench.finds_vote("", 0, s(0), false);
         bench
     }
 
-    /// The same with a part in the place of the script.
+    /// Like `with_lease`, but the resource has a part instead of a script.
     pub(crate) fn made_of(part: &str) -> Self {
         let mut config = lease_config(&["b", "c"], "", "");
         config.resources[0].exec =
@@ -64,7 +66,7 @@ impl DaemonBench {
         bench
     }
 
-    /// One of two hosts that finds its vote given to `b`: for this long, or kept without end.
+    /// Creates one of two nodes whose vote is recorded as bound to `b`, either for `hold` or pinned.
     pub(crate) fn bound_to_b(inside: &str, hold: Duration, kept: bool) -> Self {
         let mut bench = Self::without_record(lease_config(&["b"], "", inside));
         bench.finds_vote("b", 2, hold, kept);
@@ -77,7 +79,7 @@ impl DaemonBench {
         self
     }
 
-    /// A daemon with nothing around it.
+    /// Creates a daemon without the bench.
     pub(crate) fn bare(now: Instant, config: Config, peers: PeerProtocol, found: Found) -> (Daemon, Vec<Action>) {
         Daemon::with_found(now, config, peers, 1, Found { ..found })
     }
@@ -102,7 +104,7 @@ impl DaemonBench {
         bench
     }
 
-    /// The daemon is killed. The next one finds this, and the guardians that wait.
+    /// Kills the daemon and starts the next one, which recovers `found` and the waiting workers.
     pub(crate) fn restart(&mut self, config: Config, found: Found) {
         let found = Found { waiting: self.orphan(), ..found };
         self.others.links.clear();
@@ -113,7 +115,7 @@ impl DaemonBench {
         self.settle();
     }
 
-    /// The records of all resources are read.
+    /// Delivers this vote record for all resources.
     pub(crate) fn finds_vote(&mut self, holder: &str, epoch: u64, hold: Duration, kept: bool) {
         for settings in self.daemon.resources().iter().map(|resource| resource.settings()) {
             let record =
@@ -128,7 +130,7 @@ impl DaemonBench {
         self.settle();
     }
 
-    /// Everybody answers, until there is nothing left to answer.
+    /// Processes inputs and replies until none are left.
     fn settle(&mut self) {
         for _ in 0..MAX_STEPS {
             if let Some(input) = self.inbox.pop_front() {
@@ -163,7 +165,7 @@ impl DaemonBench {
         self.within(span, |_| false);
     }
 
-    /// Waits until something is so, but no longer than this; whether it is.
+    /// Waits at most `span` for a condition, and returns whether it became true.
     pub(crate) fn within(&mut self, span: Duration, is_so: impl Fn(&Self) -> bool) -> bool {
         let end = self.now + span;
         while !is_so(self) {
@@ -180,14 +182,14 @@ impl DaemonBench {
         true
     }
 
-    /// What has happened so far is not looked at any more.
+    /// Takes the actions so far, and clears the recorded hooks and messages.
     pub(crate) fn take(&mut self) -> Vec<Action> {
         self.host.hooks.clear();
         self.others.sent.clear();
         core::mem::take(&mut self.actions)
     }
 
-    /// What was told, but for the work of guardians.
+    /// Returns the logged events, except for hook results, state changes and worker starts.
     pub(crate) fn decided(&self) -> Vec<Event> {
         let mut told = self.told();
         told.retain(|event| {
@@ -216,7 +218,7 @@ impl DaemonBench {
         self.daemon.resources()[0].worker().expect("a worker runs")
     }
 
-    /// Records that are to be written.
+    /// Returns the vote records that the daemon wants written.
     pub(crate) fn records(&self) -> Vec<(u64, Record)> {
         self.actions
             .iter()
@@ -236,13 +238,13 @@ impl DaemonBench {
         self.give(Input::Reload(Box::new(config)));
     }
 
-    /// What `status` says.
+    /// Returns the detailed status of the first resource.
     pub(crate) fn detail(&self) -> Detail {
         let resource = &self.daemon.resources()[0];
         status::detail(self.now, resource, self.daemon.why_no_turn(resource))
     }
 
-    /// Its lines about the lease.
+    /// Returns the status lines about the lease.
     pub(crate) fn lines(&self) -> Vec<(String, String)> {
         status::lines(self.role(), &self.detail())
     }

@@ -1,4 +1,4 @@
-//! The same with the lease: a worker among nodes that answer it.
+//! A test harness for lease mode: a role machine and its worker, with simulated peers that reply to it.
 
 use super::*;
 use crate::fitness::Unfit;
@@ -8,8 +8,8 @@ use crate::pause::Pause;
 use crate::tenure::LeasePart;
 use crate::wire::peer::{Heard, Said};
 
-/// Node `a`, where the test runs, with these other nodes: heartbeat 1 s, timeout 2 s, lease 3 s, stop budget 1 s unless `inside` (the resource)
-/// or `here` (its section of this node) say otherwise.
+/// Builds the configuration of the local node `a` with the given peers: heartbeat 1 s, timeout 2 s, lease 3 s and stop
+/// budget 1 s. `inside` adds settings to the resource, and `here` to its section for this node.
 pub(crate) fn lease_config(nodes: &[&str], here: &str, inside: &str) -> Config {
     let all: Vec<(&str, String)> = ["a"]
         .iter()
@@ -29,55 +29,55 @@ pub(crate) fn lease_config(nodes: &[&str], here: &str, inside: &str) -> Config {
     ))
 }
 
-/// What is known of `b` that counts these voters; `None`: it was never heard.
+/// Returns the known voter sets if `b` has reported this digest; `None` means that `b` has never been heard.
 pub(crate) fn counts_of_b(voters: Option<u64>) -> Counts {
     let mut counts = Counts::default();
     voters.into_iter().for_each(|voters| counts.note("b", Some(voters)));
     counts
 }
 
-/// Another node, as the worker meets it.
+/// A simulated peer.
 #[derive(Clone, Debug)]
 pub(crate) struct Peer {
     pub(crate) node: String,
     address: Address,
     pub(crate) link: Option<SessionId>,
-    /// It can be connected to.
+    /// Whether the peer accepts connections.
     pub(crate) is_up: bool,
-    /// It is connected, and says nothing.
+    /// Whether the peer stays silent although it is connected.
     pub(crate) is_mute: bool,
     pub(crate) role: Role,
     pub(crate) state: State,
     pub(crate) priority: i32,
-    /// Why it refuses its vote.
+    /// If set, the peer refuses its vote for this reason.
     pub(crate) refuses: Option<Refusal>,
     pub(crate) epoch: u64,
     pub(crate) voters: u64,
-    /// It does not say which voters it has in force.
+    /// If set, the peer does not report its active voter set.
     pub(crate) is_unsettled: bool,
-    /// It keeps its vote for this node.
+    /// Whether the peer's vote is pinned to this node.
     pub(crate) keeps: bool,
-    /// It says that it waits for its turn to start the resource.
+    /// Whether the peer reports that it is waiting for a start slot.
     pub(crate) waits_for_turn: bool,
     pub(crate) is_forced: bool,
     pub(crate) pause: Option<Pause>,
-    /// Whom it misses.
+    /// The nodes that the peer has lost contact with.
     pub(crate) misses: Vec<crate::fence::Missed>,
     pub(crate) unfit: Unfit,
 }
 
-/// A worker on node `a` among nodes that answer at once.
+/// A role machine on node `a`, with peers that reply at once.
 pub(crate) struct Cluster {
     pub(crate) bench: Bench,
     pub(crate) peers: Vec<Peer>,
-    /// Why the voter of this node refuses.
+    /// If set, the local voter refuses for this reason.
     pub(crate) refuses: Option<Refusal>,
-    /// All that the worker wanted done.
+    /// All actions of the role machine and its worker.
     pub(crate) log: Vec<(Duration, Action)>,
 }
 
 impl Cluster {
-    /// Of the nodes `a`, `b` and `c`; those of `up` are secondaries in reach.
+    /// Creates a cluster of the nodes `a`, `b` and `c`. The nodes in `up` are reachable secondaries.
     pub(crate) fn new(role: Role, up: &[&str], here: &str, inside: &str) -> Self {
         let resource = lease_config(&["b", "c"], here, inside).resources.remove(0);
         Self::of(role, resource, up)
@@ -87,21 +87,23 @@ impl Cluster {
         Self::with_grant(role, resource, up, None)
     }
 
-    /// A primary after one that has died, and has left the resource running under a lease that ends after this time.
+    /// Creates a primary whose previous worker has died and left the resource running, under a lease that ends after
+    /// `left`.
     pub(crate) fn left_running(left: Duration, up: &[&str]) -> Self {
         let resource = lease_config(&["b", "c"], "", "").resources.remove(0);
         let lease = LeasePart { keep_until: Some(START + left), ..Self::part(None) };
         Self::with_part(Role::Primary, resource, up, lease, Script { runs: true, ..Script::GOOD })
     }
 
-    /// A primary for which epoch 5 was won, for this long.
+    /// Creates a primary that has won epoch 5, with `left` remaining on its lease.
     pub(crate) fn granted(left: Duration, up: &[&str]) -> Self {
         let resource = lease_config(&["b", "c"], "", "").resources.remove(0);
         let grant = Grant { epoch: 5, until: START + left, terms: Terms::with_stop(s(3), s(1)) };
         Self::with_grant(Role::Primary, resource, up, Some(grant))
     }
 
-    /// A primary that finds running what an earlier worker has left so, while it was paused: votes are kept for it until then.
+    /// Creates a primary that finds its paused resource left running by an earlier worker, with votes pinned until
+    /// `kept_until`.
     pub(crate) fn paused_since(pause: Pause, kept_until: Instant, up: &[&str]) -> Self {
         let resource = lease_config(&["b", "c"], "", "").resources.remove(0);
         let part = LeasePart { pause, keep_until: Some(kept_until), ..Self::part(None) };
@@ -154,7 +156,7 @@ impl Cluster {
         self.peers.iter().find(|peer| peer.link == Some(link))
     }
 
-    /// Everybody answers, until there is nothing left to answer.
+    /// Processes actions and replies until none are left.
     pub(crate) fn settle(&mut self) {
         while !self.bench.actions.is_empty() {
             for (at, action) in core::mem::take(&mut self.bench.actions) {
@@ -224,12 +226,12 @@ impl Cluster {
         self.give(Input::Order(order));
     }
 
-    /// What was wanted since the last look, with the time since the start.
+    /// Takes the actions since the last check, each with the time since the start.
     pub(crate) fn take(&mut self) -> Vec<(Duration, Action)> {
         core::mem::take(&mut self.log)
     }
 
-    /// What was said to a node since the last look; the log stays.
+    /// Returns the messages sent to a peer since the last check, without clearing the log.
     pub(crate) fn said(&self, node: &str) -> Vec<(Duration, Said)> {
         let peer = self.peers.iter().find(|peer| peer.node == node).unwrap();
         self.log
@@ -241,7 +243,7 @@ impl Cluster {
             .collect()
     }
 
-    /// The votes that were asked for here, with the time.
+    /// Returns the vote requests of this kind made to the local voter, with their times.
     pub(crate) fn asked(&self, kind: Kind) -> Vec<(Duration, Ask)> {
         self.log
             .iter()
@@ -272,7 +274,7 @@ impl Cluster {
             .collect()
     }
 
-    /// How often it wanted this.
+    /// Counts the matching actions.
     pub(crate) fn count(&self, is: impl Fn(&Action) -> bool) -> usize {
         self.log.iter().filter(|(_, action)| is(action)).count()
     }

@@ -1,4 +1,5 @@
-//! Whole daemons on the nodes `a`, `b` and `c`, joined in memory, with real guardians. Nothing takes time unless the test says so.
+//! Complete daemons on the nodes `a`, `b` and `c`, connected in memory, with real worker state machines. Nothing takes
+//! time unless the test says so.
 
 mod hosts;
 mod wires;
@@ -14,16 +15,17 @@ use crate::supervisor::Supervisor;
 use hosts::Host;
 use wires::Wire;
 
-/// The primary, the secondary and the watchdog.
+/// The index of the primary. `B` is the secondary and `C` the witness.
 pub(crate) const A: usize = 0;
 pub(crate) const B: usize = 1;
 pub(crate) const C: usize = 2;
 const NODES: [&str; 3] = ["a", "b", "c"];
 
-/// Steps of one wait: beyond that somebody spins.
+/// Maximum number of steps in one wait; more indicates an endless loop.
 const MAX_STEPS: usize = 200_000;
 
-/// A file with these resources, each a name and its settings: heartbeat 1 s, timeout 2 s, lease 3 s, stop budget 1 s.
+/// Builds a configuration with these resources, each given as a name followed by its settings. Defaults: heartbeat 1 s,
+/// timeout 2 s, lease 3 s, stop budget 1 s.
 pub(crate) fn file(resources: &[&str]) -> String {
     let section = |resource: &&str| {
         let (name, inside) = resource.split_once(' ').unwrap_or((resource, ""));
@@ -46,15 +48,15 @@ fn config_at(at: usize, file: &str) -> Config {
 #[derive(Default)]
 pub(crate) struct Node {
     daemon: Option<Daemon>,
-    /// Counts its daemons.
+    /// Incremented whenever the node's daemon exits.
     life: u64,
     records: BTreeMap<String, Record>,
-    /// It knows no bundles.
+    /// If set, the node does not support bundles.
     pub(crate) is_old: bool,
-    /// Calls from it and to it are not answered.
+    /// If set, connection attempts from and to the node time out.
     pub(crate) is_cut_off: bool,
     pub(crate) host: Host,
-    /// What its daemon wanted done, and what its guardians have told the administrator.
+    /// The actions of the node's daemon, and the events that its workers have logged.
     pub(crate) log: Vec<Action>,
 }
 
@@ -65,28 +67,28 @@ pub(crate) struct Net {
     pub(crate) now: Instant,
     pub(crate) nodes: [Node; 3],
     pub(crate) wires: Vec<Wire>,
-    /// How long an answer is on its way.
+    /// The network delay of each reply.
     pub(crate) delay: Duration,
     agenda: BTreeMap<(Instant, u64), Later>,
     count: u64,
 }
 
 impl Net {
-    /// The daemons have just begun, each with its own file.
+    /// Creates a cluster whose daemons have just started, each with its own configuration.
     pub(crate) fn of<const N: usize>(files: [&str; N]) -> Self {
         let mut net = Self { now: START, ..Self::default() };
         files.into_iter().enumerate().for_each(|(at, file)| net.start(at, file));
         net
     }
 
-    /// The daemon of `a` alone, with protocol 0.
+    /// Creates only the daemon of `a`, in legacy mode.
     pub(crate) fn among_originals(file: &str) -> Self {
         let mut net = Self { now: START, ..Self::default() };
         net.start_with(A, file, PeerProtocol::Legacy);
         net
     }
 
-    /// The resources have run on `a` for a while.
+    /// Creates a cluster in which the resources have been running on `a` for a while.
     pub(crate) fn calm(resources: &[&str]) -> Self {
         let mut net = Self::of([&file(resources); 3].map(String::as_str));
         net.wait(s(15));
@@ -95,7 +97,7 @@ impl Net {
         net
     }
 
-    /// A daemon begins, and finds the guardians that wait.
+    /// Starts a daemon, which finds the waiting workers.
     pub(crate) fn start(&mut self, at: usize, file: &str) {
         self.start_with(at, file, PeerProtocol::Lease);
     }
@@ -111,7 +113,7 @@ impl Net {
         self.carry_out(at, actions);
     }
 
-    /// A daemon is gone, and its guardians are not.
+    /// Kills a daemon but not its workers.
     pub(crate) fn kill(&mut self, at: usize) {
         self.nodes[at].daemon = None;
         self.nodes[at].life += 1;
@@ -151,7 +153,7 @@ impl Net {
         self.agenda.insert((self.now + span, self.count), Box::new(then));
     }
 
-    /// For the daemon that is there now.
+    /// Schedules an input for the current daemon of a node. It is dropped if that daemon exits first.
     fn post(&mut self, at: usize, span: Duration, input: Input) {
         let life = self.nodes[at].life;
         self.after(span, move |net| {
@@ -199,7 +201,7 @@ impl Net {
         self.run(span, |_| false);
     }
 
-    /// Waits until something is so, which it must be within this time; how long that took.
+    /// Waits for a condition, which must become true within `span`, and returns how long that took.
     #[track_caller]
     pub(crate) fn until(&mut self, span: Duration, is_so: impl Fn(&Self) -> bool) -> Duration {
         let since = self.now;
@@ -213,7 +215,7 @@ impl Net {
         assert!((0..MAX_STEPS).any(|_| is_so(self) || !self.step(end)), "it spins");
     }
 
-    /// Does what is due first, messages before timers; false: nothing is until `end`.
+    /// Performs the earliest pending work, messages before timers. Returns false if nothing is due by `end`.
     fn step(&mut self, end: Instant) -> bool {
         let of_daemon = |node: &Node| node.daemon.as_ref()?.next_deadline();
         let timers = self.nodes.iter().flat_map(|node| [of_daemon(node), node.host.next_deadline()]).flatten();
@@ -229,7 +231,7 @@ impl Net {
         due.is_some()
     }
 
-    /// What has happened so far is not looked at any more.
+    /// Clears the recorded actions and hooks.
     pub(crate) fn forget(&mut self) {
         for node in &mut self.nodes {
             node.log.clear();
@@ -246,7 +248,7 @@ impl Net {
         log.filter_map(|action| if let Action::Event(_, event) = action { Some(event) } else { None }).collect()
     }
 
-    /// How often the guardians of a node have called a hook.
+    /// Returns how often the workers of a node have run a hook.
     pub(crate) fn calls(&self, at: usize, hook: Hook) -> usize {
         self.nodes[at].host.hooks.iter().filter(|called| **called == hook).count()
     }
@@ -259,12 +261,12 @@ impl Net {
         self.nodes[at].daemon.as_ref().unwrap().resource(resource).unwrap()
     }
 
-    /// What `status` says of a resource.
+    /// Returns the detailed status of a resource.
     pub(crate) fn detail(&self, at: usize, resource: &str) -> crate::wire::detail::Detail {
         crate::told::status::detail(self.now, self.resource(at, resource), None)
     }
 
-    /// Nothing was started or stopped anywhere.
+    /// Asserts that no resource was started or stopped on any node.
     #[track_caller]
     pub(crate) fn assert_undisturbed(&self) {
         for at in [A, B, C] {

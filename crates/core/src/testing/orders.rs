@@ -1,4 +1,5 @@
-//! The calls of a supervisor to its tenure as data, so that tests and fuzzers can list them and choose among them. The fuzz targets have this file, too.
+//! The supervisor's calls to its role machine, represented as data so that tests and fuzzers can list and choose them.
+//! The fuzz targets also include this file.
 
 extern crate alloc;
 

@@ -1,4 +1,5 @@
-//! A daemon with the lease whose one resource has a role. A primary holds the lease and runs it.
+//! Creates a daemon in lease mode whose only resource has a given role. A primary holds the lease and runs the
+//! resource.
 
 use super::DaemonBench;
 use crate::types::Role;

@@ -1,4 +1,5 @@
-//! A tenure and its guardian as one machine: briefs, deadlines and accounts pass between them at once. The fuzz target `worker` has this file, too.
+//! A role machine and its worker, combined into one state machine. Requests, deadlines and reports pass between them
+//! without delay. The fuzz target `worker` also includes this file.
 
 extern crate alloc;
 
@@ -19,18 +20,18 @@ use super::machines::time::{Duration, Instant};
 use super::machines::wire::peer::Said;
 use super::orders::Order;
 
-/// Accounts that one input may cause: beyond that the two would talk for ever.
+/// Maximum number of worker reports that one input may cause; more indicates an endless exchange.
 const MAX_ACCOUNTS: usize = 100;
 
-/// What happens to either.
+/// An input to the role machine or the worker.
 #[derive(Clone, Debug)]
 pub(crate) enum Input {
     Timer,
     Order(Order),
-    /// In whichever protocol it speaks.
+    /// A session event, in whichever protocol is in use.
     Link(SessionId, SessionEvent),
     Original(OriginalInput),
-    /// And the tenure with it.
+    /// The daemon is gone, and the role machine with it.
     DaemonGone,
     Dismissed,
     HookExited {
@@ -43,7 +44,7 @@ pub(crate) enum Input {
     Noticed,
 }
 
-/// What either wants of the world.
+/// An external action of the role machine or the worker.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Action {
     Connect(SessionId, Address),

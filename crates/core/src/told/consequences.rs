@@ -1,5 +1,6 @@
-//! What follows from the settings of one resource: how soon a failure is seen and made good, what may fail, and what may not.
-//! The arithmetic is [`timing`]'s, by which the machines go. Decides nothing about a running cluster.
+//! Predicts the behaviour of a resource from its settings: how quickly a failure is detected and recovered from, and
+//! which failures are tolerated. The times come from [`timing`], which the state machines also use. This module makes
+//! no decisions for a running cluster.
 
 use alloc::format;
 use alloc::string::String;
@@ -14,50 +15,53 @@ use crate::time::Duration;
 use crate::timing;
 use crate::types::Role;
 
-/// What follows.
+/// The predicted failover behaviour of a resource.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Consequences {
-    /// From the last sign of a primary until the others take it for dead.
+    /// Time from the last message of a primary until the other nodes consider it dead.
     pub detection: Duration,
-    /// From the last sign of a primary that loses its power until another node begins to start the resource; about.
+    /// Approximate time from the last message of a primary that loses power until another node begins to start the
+    /// resource.
     pub takeover: Duration,
-    /// From the end of a daemon that is killed, and that nobody starts again, until another node begins to start the resource, at most.
+    /// Maximum time from the death of a daemon that is not restarted until another node begins to start the resource.
     pub after_killed_daemon: Duration,
-    /// From the last sign of a primary that loses its power until the resource runs elsewhere, when its `start` takes all of its time.
+    /// Time from the last message of a primary that loses power until the resource runs elsewhere, if `start` takes its
+    /// full timeout.
     pub longest_interruption: Duration,
-    /// Of two hosts with a fence script: from the end of the daemon of the standby until its host is turned off, at least.
+    /// Two nodes with fencing: minimum time from the death of the standby's daemon until its host is fenced.
     pub standby_fenced: Option<Duration>,
     /// The nodes that vote.
     pub nodes: Vec<String>,
-    /// Votes that make a primary.
+    /// The number of votes in a quorum.
     pub needed: usize,
-    /// Whichever so many nodes fail while all others work, the resource runs on, or is started elsewhere by itself.
+    /// The number of node failures tolerated. If any such number of nodes fail and all others work, the resource keeps
+    /// running or fails over automatically.
     pub may_fail: usize,
-    /// Why no other node starts it when its node fails, with what would let one do so; `None`: one does.
+    /// Why there is no automatic failover, and how to enable it; `None` if there is one.
     pub stays_down: Option<String>,
-    /// Nodes that are watchdog from their start.
+    /// The nodes that start as witnesses.
     pub watchdogs: Vec<String>,
-    /// Nodes that may run it.
+    /// The nodes that may run the resource.
     pub runners: Vec<String>,
-    /// Single points of failure and the like, in sentences.
+    /// Warnings about single points of failure and similar problems, as sentences.
     pub warnings: Vec<String>,
 }
 
-/// What one of the nodes makes of the file, as far as it matters to the others.
+/// The settings of one node that matter to the other nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Node {
-    /// Its name.
+    /// The node's name.
     pub name: String,
-    /// Its role from the start on.
+    /// The node's initial role.
     pub role_on_start: Role,
-    /// The time between its heartbeats.
+    /// The node's heartbeat interval.
     pub heartbeat_interval: Duration,
 }
 
-/// What follows from the settings here; `nodes`: what each of the nodes has.
+/// Computes the forecast from the local settings and from `nodes`, the settings of each node.
 pub fn consequences(resource: &Resource, nodes: &[Node]) -> Consequences {
     let voters = Voters::of(resource);
-    // Of two, one that is certainly off need not be asked.
+    // With two nodes and fencing, the vote of a node that is known to be off is not needed.
     let is_fenced_pair = is_fenced_pair(resource);
     let of = |is: fn(Role) -> bool| {
         nodes.iter().filter(|node| is(node.role_on_start)).map(|node| node.name.clone()).collect::<Vec<_>>()
@@ -72,7 +76,7 @@ pub fn consequences(resource: &Resource, nodes: &[Node]) -> Consequences {
         _ if !resource.auto_takeover => Some("auto_takeover is off: an operator has to do that"),
         _ => None,
     };
-    // Those that run it may be the ones that fail.
+    // The failed nodes may be exactly those that can run the resource.
     let may_fail = if stays_down.is_some() { 0 } else { votes_left.min(runners.len().saturating_sub(1)) };
     let mut warnings = Vec::new();
     match voters.len() {
@@ -121,7 +125,7 @@ pub fn consequences(resource: &Resource, nodes: &[Node]) -> Consequences {
     }
 }
 
-/// What comes of it when several nodes begin as primary, in a sentence.
+/// Returns a warning if several nodes start as primary.
 fn several_primaries(primaries: &[String]) -> Option<String> {
     (primaries.len() > 1).then(|| {
         format!(
@@ -132,11 +136,11 @@ fn several_primaries(primaries: &[String]) -> Option<String> {
     })
 }
 
-/// Two nodes whose heartbeats do not go together, in a sentence.
+/// Returns a warning if two nodes have incompatible heartbeat intervals.
 fn heartbeats_apart(nodes: &[Node]) -> Option<String> {
     let fastest = nodes.iter().min_by_key(|node| node.heartbeat_interval)?;
     let slowest = nodes.iter().max_by_key(|node| node.heartbeat_interval)?;
-    // A node that hears the primary is heard of at every REST_BEATS-th heartbeat of its own.
+    // A node in contact with the primary sends only one heartbeat in `REST_BEATS`.
     let is_lost = slowest.heartbeat_interval * REST_BEATS >= fastest.heartbeat_interval * SILENT_BEATS;
     is_lost.then(|| {
         let (of_fastest, of_slowest) = (fastest.heartbeat_interval, slowest.heartbeat_interval);

@@ -1,5 +1,6 @@
-//! Why a resource runs where it runs, or why nobody runs it; what protects it; and what it would take to change that: in sentences, made
-//! from what the machines say that decide. Decides nothing, and counts nothing again.
+//! Builds the output of `explain`: why a resource runs where it does or not at all, what protects it, and what would
+//! change that. The sentences use what the state machines report; this module makes no decisions and recomputes
+//! nothing.
 
 mod change;
 mod paused;
@@ -19,23 +20,24 @@ use crate::told::reserve;
 use crate::types::{Role, State};
 use crate::wire::detail::{Detail, LostWay};
 
-/// The sentences.
+/// The sentences of an explanation, by section.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Explanation {
-    /// That it is paused, and what that means.
+    /// Whether the resource is paused, and the consequences.
     pub(crate) paused: Vec<String>,
-    /// Why it runs where it runs.
+    /// Why the resource runs where it does.
     pub(crate) why: Vec<String>,
-    /// What protects it.
+    /// What prevents the resource from running twice.
     pub(crate) protection: Vec<String>,
-    /// What it would take to change that.
+    /// What would move or start the resource.
     pub(crate) change: Vec<String>,
-    /// What the script has failed at, with what it printed last.
+    /// The script's failures, with its last output.
     pub(crate) script: Vec<String>,
 }
 
 impl Explanation {
-    /// With the ways to other nodes that are lost. hastmon does not need them; those who use the resource may.
+    /// Adds the lost network paths to other nodes. hastmon works without them, but the clients of the resource may need
+    /// them.
     pub(crate) fn with_ways(mut self, unix_now_s: u64, name: &str, lost: &[LostWay]) -> Self {
         self.protection.extend(lost.iter().map(|lost| {
             let LostWay { node, address, lost_for, why } = lost;
@@ -49,7 +51,7 @@ impl Explanation {
         self
     }
 
-    /// With what the timer of the hardware does for this host.
+    /// Adds the state of the hardware watchdog.
     pub(crate) fn with_hardware_watchdog(mut self, armed: Option<&Result<Duration, String>>) -> Self {
         self.protection.extend(armed.map(|armed| match armed {
             Ok(after) => format!(
@@ -60,7 +62,7 @@ impl Explanation {
         self
     }
 
-    /// All of them, each with its heading.
+    /// Returns all sentences, each with its section heading.
     pub(crate) fn into_sentences(self) -> Vec<(String, String)> {
         let parts = [
             ("Paused", self.paused),
@@ -74,19 +76,19 @@ impl Explanation {
     }
 }
 
-/// What is explained, with what was looked up for it.
+/// The resource being explained, with the data collected for it.
 struct Subject<'a> {
     now: Instant,
     supervisor: &'a Supervisor,
     detail: Detail,
-    /// Secondaries that are connected to this node.
+    /// The secondaries connected to this node.
     secondaries: Vec<&'a str>,
-    /// A primary that is.
+    /// A primary connected to this node, if any.
     primary: Option<&'a str>,
 }
 
-/// Explains a resource as this node sees it. `now`: also as the time of day, in seconds since 1970; `no_turn`: what it waits for, in words, that
-/// waits for its turn.
+/// Explains a resource from this node's point of view. `unix_now_s` is `now` in seconds since 1970. `no_turn` says why
+/// a queued resource has not started.
 pub(crate) fn explain(
     (now, unix_now_s): (Instant, u64),
     supervisor: &Supervisor,
@@ -142,11 +144,12 @@ pub(crate) fn explain(
     Explanation { paused: subject.paused(), why, protection: subject.protection(), change, script }
 }
 
-/// Why this node cannot hand the resource over that it was asked for: with who holds the lease, as far as that is known, when it does not itself.
+/// Explains why this node refuses a switchover. If it does not hold the lease, the message names the holder as far as
+/// known.
 pub(crate) fn refusal(now: Instant, supervisor: &Supervisor, why: String) -> String {
     let detail = crate::told::status::detail(now, supervisor, None);
     let holds = detail.lease_left.is_some() || detail.is_kept || detail.is_forced;
-    // It still calls this node, which does not call it any more.
+    // The holder still connects to this node, but this node no longer connects to the holder.
     let holder = detail.runs_on.as_ref().or(detail.bound.as_ref().map(|(holder, _)| holder));
     let stranger = holder.filter(|node| !supervisor.settings().nodes.contains(node));
     if let Some(node) = stranger.filter(|_| supervisor.role() == Role::Secondary) {
@@ -181,7 +184,7 @@ impl Subject<'_> {
         self.supervisor.state()
     }
 
-    /// Whether so many nodes are in reach that votes can be had; `None`: that is not known here.
+    /// Whether a quorum is reachable; `None` if this node does not know.
     fn has_majority(&self) -> Option<bool> {
         self.detail.in_reach.map(|in_reach| in_reach >= reserve::needed(self.supervisor))
     }
@@ -196,7 +199,7 @@ impl Subject<'_> {
     }
 }
 
-/// The same at the beginning of a sentence.
+/// Capitalizes the first letter.
 fn capital(text: &str) -> String {
     let mut letters = text.chars();
     letters.next().map_or(String::new(), |first| first.to_uppercase().chain(letters).collect())

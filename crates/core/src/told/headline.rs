@@ -1,4 +1,5 @@
-//! What this node does, in one line: for who looks at the service and not at its resources. Says what the machines say, and decides nothing.
+//! Builds the one-line summary of this node that the service manager shows. It only reports what the state machines
+//! know.
 
 use alloc::format;
 use alloc::string::{String, ToString};
@@ -7,12 +8,13 @@ use alloc::vec::Vec;
 use crate::supervisor::Supervisor;
 use crate::types::{Role, State};
 
-/// So many names of a kind are told; the others are counted. A line of a terminal has room for them.
+/// Maximum number of resource names listed per group, so that the summary fits on a terminal line. The rest are
+/// counted.
 const MAX_NAMES: usize = 3;
 
-/// The line, of all resources of a node.
+/// Returns the summary line for all resources of a node.
 pub fn headline(resources: &[Supervisor]) -> String {
-    // One that does not stay up runs now and then.
+    // A resource in a crash loop runs only intermittently, so show it as starting.
     let state = |of: &Supervisor| match of.tenure() {
         Some(tenure) if tenure.ended_often().is_some() => State::Starting,
         _ => of.state().unwrap_or(State::Unknown),

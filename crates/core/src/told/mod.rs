@@ -1,5 +1,6 @@
-//! What people are told: by `status`, `explain` and `check`, and in the line that stands beside the service. Everything is read from the machines that
-//! decide, and from the settings that they go by. Nothing here is asked by a machine, or changes one.
+//! Reports for operators: the output of `status`, `explain` and `check`, and the summary line for the service manager.
+//! Everything is read from the state machines and their settings. The state machines never call this module, and it
+//! never modifies them.
 
 pub mod consequences;
 pub(crate) mod explain;

@@ -1,4 +1,5 @@
-//! What may fail now, as this node sees it, and what is missing for more: for all who tell of it. Decides nothing that is done.
+//! Computes how many more nodes may fail, from this node's point of view, and which problems reduce that number. Used
+//! only for reports; no action depends on it.
 
 use alloc::collections::BTreeSet;
 use alloc::format;
@@ -18,29 +19,30 @@ const LISTENS_ELSEWHERE: &str = "connection refused. Either its file has another
                                  hastmonctl reload there; or hastmon does not run there: start it";
 
 const TURNED_OFF: &str = "the fence script has turned it off: switch it on when it is mended";
-/// What is to be done where a node has another secret: which one is right, nobody but the administrator knows.
+/// Advice for a node that has a different secret. Only the administrator knows which secret is correct.
 const SAME_SECRET: &str = "copy the file with the right one to the other node, and call hastmonctl reload there";
 
-/// Why a node cannot be counted on.
+/// Why a node does not contribute to redundancy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Lack {
-    /// It is not in reach.
+    /// The node is unreachable.
     Reach,
-    /// It calls this node, and does not answer calls: what runs there goes on without a daemon, or a firewall lets one direction through.
+    /// The node connects to this one but does not accept connections. Either its resource is running without a daemon,
+    /// or a firewall blocks one direction.
     Answer,
-    /// It answers this node, and cannot call it: whatever it wants to say is not heard.
+    /// The node replies to this one but cannot connect to it, so its own requests do not arrive.
     Call,
-    /// It has another secret, and is heard by the one before.
+    /// The node has a different secret and is accepted only with the previous one.
     Secret,
-    /// It gives no vote.
+    /// The node does not vote.
     Vote,
-    /// It would not take over.
+    /// The node would not take over.
     Takeover,
-    /// It has the role init, and no other node would take over either.
+    /// The node has the role `init`, and no other node would take over either.
     Role,
 }
 
-/// A node that cannot be counted on.
+/// A node that does not contribute to redundancy, and the reason.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Lacking {
     pub(crate) node: String,
@@ -49,7 +51,7 @@ pub(crate) struct Lacking {
 }
 
 impl Lacking {
-    /// "is not in reach: Connection refused"
+    /// Describes the problem, for example "is not in reach: Connection refused".
     pub(crate) fn in_words(&self) -> String {
         let what = match self.what {
             Lack::Reach => "is not in reach",
@@ -64,16 +66,17 @@ impl Lacking {
     }
 }
 
-/// What there is in reserve.
+/// The remaining redundancy of a resource.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Reserve {
-    /// Votes that there are beyond those that a primary needs; `None`: there are fewer than that.
+    /// The number of available votes beyond the quorum; `None` if there is no quorum.
     pub(crate) votes: Option<u32>,
-    /// Whichever so many nodes fail, the resource runs on, or is started elsewhere by itself.
+    /// The number of node failures tolerated. If any such number of nodes fail, the resource keeps running or fails
+    /// over automatically.
     pub(crate) may_fail: u32,
-    /// The nodes that cannot be counted on.
+    /// The nodes that do not contribute to redundancy.
     pub(crate) lacking: Vec<Lacking>,
-    /// One of them has called, and was turned away: the network works.
+    /// Whether a peer connected and was rejected, which shows that the network works.
     is_called: bool,
     /// The nodes without a session, each with the kind of reason.
     missing: Vec<(String, NoContact)>,
@@ -85,7 +88,8 @@ impl Reserve {
         self.missing.iter().filter(|(_, kind)| *kind == NoContact::NotListening).map(|(node, _)| node)
     }
 
-    /// None of the other nodes answers, not even that hastmon is off there: this host is cut off, rather than several others at once.
+    /// Whether no other node responds at all, not even by refusing the connection. It is then more likely that this
+    /// host is isolated than that several others failed at once.
     pub(crate) fn is_alone(&self, voters: u32) -> bool {
         let has_answered =
             |node: &String| self.missing.iter().any(|(of, kind)| of == node && *kind != NoContact::Other);
@@ -95,19 +99,20 @@ impl Reserve {
     }
 }
 
-/// How many votes make a primary now: of two nodes the one that is off, or can be turned off, is stood in for.
+/// Returns the number of votes that a primary needs now. With two nodes, one vote is enough if the peer is off or can
+/// be fenced.
 pub(crate) fn needed(supervisor: &Supervisor) -> u32 {
     let settings = supervisor.settings();
     let majority = if is_fenced_pair(settings) || off(supervisor).is_some() { 1 } else { settings.nodes.len() / 2 + 1 };
     u32::try_from(majority).unwrap_or(u32::MAX)
 }
 
-/// Of two nodes the other one, while it is off and this one does without its vote.
+/// Two-node cluster: returns the peer while it is off and this node needs no vote from it.
 pub(crate) fn off(supervisor: &Supervisor) -> Option<&str> {
     supervisor.partner_off().filter(|_| is_pair(supervisor.settings().nodes.len()))
 }
 
-/// What there is; nothing where no worker looks at the others.
+/// Computes the redundancy. Returns `None` if the resource has no role that monitors the other nodes.
 pub(crate) fn reserve(now: Instant, supervisor: &Supervisor) -> Option<Reserve> {
     let lease = supervisor.members()?;
     let (peers, settings) = (supervisor.peers(), supervisor.settings());
@@ -121,7 +126,7 @@ pub(crate) fn reserve(now: Instant, supervisor: &Supervisor) -> Option<Reserve> 
     let missing: Vec<_> = lease.unreached(settings).collect();
     for (node, why) in &missing {
         match unreached(node) {
-            // Its worker lives, so as a rule its daemon does, too.
+            // The peer's worker is alive, so its daemon usually is too.
             Lack::Answer if why.kind == NoContact::NotListening => lacks(node, Lack::Answer, &LISTENS_ELSEWHERE),
             Lack::Reach if peers.fence.turned_off() == Some(node) => lacks(node, Lack::Reach, &TURNED_OFF),
             what => lacks(node, what, why),
@@ -132,7 +137,7 @@ pub(crate) fn reserve(now: Instant, supervisor: &Supervisor) -> Option<Reserve> 
             let of = |(known, _): &(String, _)| known == node;
             node == peers.me() || lease.is_connected(node) || missing.iter().any(of)
         };
-        // Where a node that is missing has no name, it may be any of them.
+        // If an unreachable node has no known name, it could be any of the nodes.
         let are_named = missing.iter().all(|(node, _)| settings.nodes.contains(node));
         let unheard = settings.nodes.iter().filter(|node| are_named && !is_known(node));
         unheard.for_each(|node| {
@@ -146,7 +151,7 @@ pub(crate) fn reserve(now: Instant, supervisor: &Supervisor) -> Option<Reserve> 
     }
     let differ = words.keys().filter(|node| supervisor.has_another_secret(node));
     differ.for_each(|node| lacks(node, Lack::Secret, &SAME_SECRET));
-    // Votes that are kept on purpose lack nothing.
+    // A vote that is pinned on purpose is not a problem.
     let is_meant = supervisor.is_paused() || keeps_votes(settings);
     let holder = peers.bound(now).filter(|_| is_meant).map(|bound| Reason::kept_for(bound.holder));
     let votes =
@@ -170,7 +175,7 @@ pub(crate) fn reserve(now: Instant, supervisor: &Supervisor) -> Option<Reserve> 
         }
     }
     obstacles.iter().for_each(|(node, why)| lacks(node, Lack::Takeover, why));
-    // Beside one that takes over they may be meant to be so.
+    // Nodes in the role `init` may be intentional if another node can take over.
     let next = format!("hastmonctl role secondary {} there", settings.name);
     idle.into_iter().filter(|_| successors == 0).for_each(|node| lacks(node, Lack::Role, &next));
     let lost = lacking.iter().filter(|lacking| lacking.what == Lack::Vote).count();
@@ -183,7 +188,7 @@ pub(crate) fn reserve(now: Instant, supervisor: &Supervisor) -> Option<Reserve> 
     Some(Reserve { votes, may_fail, lacking, is_called, missing })
 }
 
-/// Whether it runs somewhere, and may be taken over.
+/// Whether the resource is running on some node and is not paused, so that a takeover is possible.
 fn runs(now: Instant, supervisor: &Supervisor) -> bool {
     !supervisor.is_paused()
         && (supervisor.runs_here() || supervisor.peers().runs_on_now(now, supervisor.settings()).is_some())

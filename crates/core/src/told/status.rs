@@ -1,4 +1,5 @@
-//! What `status` says of a resource beyond the original's fields, from what the machines know that decide: with its types, and in lines.
+//! Builds the part of a resource's `status` that goes beyond the legacy fields, as typed values and as text lines. All
+//! data comes from the state machines.
 
 use alloc::format;
 use alloc::string::{String, ToString};
@@ -20,12 +21,13 @@ use crate::types::{Role, State};
 use crate::ways;
 use crate::wire::detail::{Detail, Difference, LostWay, NodeDetail, Protection, Trouble, TroubleKind};
 
-/// What protects a primary that was forced.
+/// The suffix of the protection line of a forced primary.
 const UNASKED: &str =
     ": forced by an operator, nobody was asked; the lease protects it again when a majority votes for it";
 
 impl Difference {
-    /// What differs, where the values would say nothing to a person: long ones are told by a digest.
+    /// Returns a description of the setting if its values would mean nothing to a reader. Long values are sent only as
+    /// a digest.
     pub fn unreadable(&self) -> Option<String> {
         let is_digest = |value: &str| value.starts_with(DIGEST);
         match self.setting.as_str() {
@@ -34,7 +36,7 @@ impl Difference {
         }
     }
 
-    /// As `status` says it in its line, and `check`: with both values, or with what to do.
+    /// Describes the difference for `status` and `check`, with both values or with advice.
     pub fn in_words(&self) -> String {
         let Self { node, setting, here, there } = self;
         let lines = if setting == PARTS { " (the lines address, filesystem, unit, ocf and process)" } else { "" };
@@ -46,7 +48,7 @@ impl Difference {
         }
     }
 
-    /// The same among other things that are wrong.
+    /// Describes the difference briefly, for the list of problems.
     fn in_short(&self) -> String {
         let Self { node, setting, here, there } = self;
         match self.unreadable() {
@@ -56,7 +58,7 @@ impl Difference {
     }
 }
 
-/// What there is to say; `no_turn`: what it waits for, in words, that waits for its turn.
+/// Collects the detailed status of a resource. `no_turn` says why a queued resource has not started.
 pub(crate) fn detail(now: Instant, supervisor: &Supervisor, no_turn: Option<String>) -> Detail {
     let settings = supervisor.settings();
     let peers = supervisor.peers();
@@ -83,14 +85,14 @@ pub(crate) fn detail(now: Instant, supervisor: &Supervisor, no_turn: Option<Stri
     detail
 }
 
-/// Adds that nodes are not reached at some of their addresses: nothing is lost by that, but a reserve.
+/// Adds the addresses at which peers are unreachable. A lost path reduces only the redundancy.
 pub(crate) fn add_ways(detail: &mut Detail, lost: Vec<LostWay>) {
     let told = lost.iter().map(|way| format!("{} not reached at {}", way.node, way.address));
     detail.troubles.extend(told.map(|text| Trouble::new(false, text)));
     detail.lost_ways = lost;
 }
 
-/// Adds what the timer of the hardware does for this host.
+/// Adds the state of the hardware watchdog.
 pub(crate) fn add_hardware_watchdog(detail: &mut Detail, armed: Option<&Result<Duration, String>>) {
     detail.hardware_watchdog = armed.cloned();
     if let Some(Err(_)) = armed {
@@ -98,7 +100,7 @@ pub(crate) fn add_hardware_watchdog(detail: &mut Detail, armed: Option<&Result<D
     }
 }
 
-/// What is wrong around the resource though it runs: here, or on another node, as that one says.
+/// Returns the problems that parts report while the resource is running, on this node or on a peer.
 fn around(now: Instant, supervisor: &Supervisor) -> Vec<String> {
     let lease = supervisor.members();
     let others = lease.into_iter().flat_map(|lease| lease.unfit());
@@ -119,8 +121,8 @@ fn unknown_standbys(now: Instant, supervisor: &Supervisor, detail: &Detail) -> V
     here.into_iter().chain(others).map(describe).collect()
 }
 
-/// All nodes of the resource: this one by what its worker says, the others by what they say of themselves. What one said that has fallen silent
-/// since is told as such: it may be off, and another node primary by now.
+/// Describes all nodes of the resource: this node from its worker's reports, and the peers from their own reports. The
+/// last report of a silent peer is marked as old, because that peer may be off and another node may be primary by now.
 fn nodes(now: Instant, supervisor: &Supervisor) -> Vec<NodeDetail> {
     let (settings, peers) = (supervisor.settings(), supervisor.peers());
     let words = peers.words(now, settings);
@@ -134,7 +136,7 @@ fn nodes(now: Instant, supervisor: &Supervisor) -> Vec<NodeDetail> {
             return NodeDetail { role: Some(supervisor.role()), state, priority: Some(settings.priority), ..node };
         }
         let Some(word) = words.get(name.as_str()) else {
-            // It answers this node, and has no worker that would call it.
+            // A peer in the role `init` replies to this node but opens no session to it.
             return NodeDetail { role: is_idle(name).then_some(Role::Init), ..node };
         };
         if let Some(silent_for) = word.silent_for {
@@ -161,7 +163,7 @@ fn add_lease(detail: &mut Detail, now: Instant, supervisor: &Supervisor) {
     detail.epoch = held.and_then(|lease| lease.epoch()).unwrap_or(known);
     detail.is_forced = held.is_some_and(|lease| lease.is_forced());
     detail.protection = match (detail.is_forced, &settings.fence) {
-        // Nobody was asked: another node may have the lease.
+        // No votes were obtained, so another node may hold the lease.
         (true, _) => Protection::None,
         (false, Some(_)) => Protection::LeaseAndFencing,
         (false, None) => Protection::Lease,
@@ -198,12 +200,13 @@ fn add_lease(detail: &mut Detail, now: Instant, supervisor: &Supervisor) {
     });
 }
 
-/// A watchdog has heard within the last heartbeat that some primary runs it.
+/// Whether this node is a witness that learned within the last heartbeat that a primary runs the resource.
 fn is_watched(supervisor: &Supervisor) -> bool {
     supervisor.role() == Role::Watchdog && supervisor.state() == Some(State::Run)
 }
 
-/// Where nobody runs it, the nodes on which its start has failed, each with what was said there: that has to be mended first.
+/// If the resource is not running anywhere, returns the nodes on which `start` failed, each with its error. These
+/// failures must be fixed first.
 pub(crate) fn failed_starts(now: Instant, supervisor: &Supervisor, detail: &Detail) -> Vec<String> {
     if detail.runs_on.is_some() || supervisor.role() == Role::Init {
         return Vec::new();
@@ -227,14 +230,14 @@ fn paused_by(detail: &Detail) -> Option<Trouble> {
     Some(Trouble::new(false, format!("paused by {} on {node} {until}", paused.by)))
 }
 
-/// A standby that a primary wants to be off, and cannot turn off.
+/// Reports a standby that this primary has failed to fence.
 fn not_fenced(supervisor: &Supervisor) -> Option<String> {
     let node = supervisor.peers().fence.fails().filter(|_| supervisor.role() == Role::Primary)?;
     let name = &supervisor.settings().name;
     Some(format!("{node} could not be turned off, and that is tried again (hastmonctl history --resource {name})"))
 }
 
-/// The file does not let this primary run it any more.
+/// Reports that the configuration no longer allows this primary to run the resource.
 pub(crate) fn to_be_moved(supervisor: &Supervisor) -> Option<String> {
     let (name, me) = (&supervisor.settings().name, supervisor.peers().me());
     let told =
@@ -242,7 +245,7 @@ pub(crate) fn to_be_moved(supervisor: &Supervisor) -> Option<String> {
     supervisor.is_to_be_moved().then(told)
 }
 
-/// What follows from a `stop` that has failed here.
+/// Reports the consequence of a failed `stop` on this node.
 fn not_stopped(supervisor: &Supervisor) -> Option<String> {
     if supervisor.may_still_run() {
         return Some("stop has failed, it may still run here".to_string());
@@ -251,7 +254,7 @@ fn not_stopped(supervisor: &Supervisor) -> Option<String> {
     supervisor.could_not_exchange().then(|| format!("stop has failed, {is_old}"))
 }
 
-/// What is not as it should be: that it is paused, then the gravest first.
+/// Returns all problems: a pause first, then the severe ones, then the rest.
 fn troubles(now: Instant, supervisor: &Supervisor, detail: &Detail, whereabouts: &Whereabouts) -> Vec<Trouble> {
     let role = supervisor.role();
     let paused = paused_by(detail);
@@ -335,12 +338,12 @@ fn redundancy_troubles(
         add(in_reach < needed(supervisor), votes_told(now, supervisor, detail, in_reach));
     }
     let is_news = |kind: Option<NoTakeover>| !has_failed_starts || kind != Some(NoTakeover::StartsFailed);
-    // With all nodes in reach nothing else would say so before it matters.
+    // With all nodes reachable, nothing else would reveal this problem before a failover is needed.
     let is_complete = detail.in_reach.is_some_and(|in_reach| in_reach >= detail.voters);
     if is_complete && detail.standby.is_none() && detail.pause.is_none() {
         detail.standby_told.iter().filter(|_| is_news(obstacle)).for_each(|standby| add(false, standby.clone()));
     }
-    // In a pause they keep their votes on purpose.
+    // During a pause, the votes are pinned on purpose.
     if is_complete && detail.pause.is_none() {
         let kind_on = |node: &str| Some(supervisor.members()?.why_no_takeover(node)?.kind);
         let lacking = reserve(now, supervisor).unwrap_or_default().lacking;
@@ -353,7 +356,7 @@ fn redundancy_troubles(
     troubles
 }
 
-/// "2 of 3 votes, without a: no other node may fail now"
+/// Describes the reachable votes, for example "2 of 3 votes, without a: no other node may fail now".
 fn votes_told(now: Instant, supervisor: &Supervisor, detail: &Detail, in_reach: u32) -> String {
     let reserve = reserve(now, supervisor).unwrap_or_default();
     let away = reserve.lacking.iter().filter(|lacking| matches!(lacking.what, Lack::Reach | Lack::Answer));
@@ -372,20 +375,20 @@ fn votes_told(now: Instant, supervisor: &Supervisor, detail: &Detail, in_reach: 
     }
 }
 
-/// The other nodes that cannot be counted on; of this one it is said elsewhere.
+/// Describes the peers that do not contribute to redundancy. This node's problems are reported elsewhere.
 fn others_lacking(detail: &Detail) -> impl Iterator<Item = String> {
     let others = detail.lacking.iter().filter(|(node, _)| *node != detail.node);
     others.map(|(node, what)| format!("{node} {what}"))
 }
 
-/// The lines about the lease that `status` has always had, each a name and a value.
+/// Returns the text lines of `status` about the lease, as pairs of name and value.
 pub(crate) fn lines(role: Role, detail: &Detail) -> Vec<(String, String)> {
     let mut lines = Vec::new();
     let mut line = |name: &str, value: String| lines.push((name.to_string(), value));
     if let Some(paused) = paused(role, detail) {
         line("paused", paused);
     }
-    // Among originals nobody votes.
+    // Nodes do not vote in legacy mode.
     let is_legacy = detail.voters == 0;
     if is_legacy {
         line("protection", "none: legacy peers are allowed (--legacy-peers), two primaries are possible".to_string());
@@ -428,7 +431,8 @@ pub(crate) fn lines(role: Role, detail: &Detail) -> Vec<(String, String)> {
     lines
 }
 
-/// By whom, where, since when and for how long, and what is known of the votes for the primary.
+/// Describes the pause: by whom, on which node, since when and for how long, and the votes known to be pinned to the
+/// primary.
 fn paused(role: Role, detail: &Detail) -> Option<String> {
     let (node, paused) = detail.pause.as_ref()?;
     let told = paused.describe(node);

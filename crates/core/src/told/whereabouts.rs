@@ -1,5 +1,5 @@
-//! Where a resource runs when no primary says to this node that it does: nowhere, or who may run it unheard. Says what the votes and the other nodes
-//! say; decides nothing about it.
+//! Determines where a resource runs, including when no primary reports it to this node: either nowhere, or possibly on
+//! a silent node. The result is derived from the votes and the peers' reports, and is used only for reporting.
 
 use alloc::string::{String, ToString};
 
@@ -9,31 +9,31 @@ use crate::told::reserve;
 use crate::types::{Role, State};
 use crate::wire::detail::Detail;
 
-/// What is known of it here.
+/// Where the resource runs, as far as this node knows.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Whereabouts {
-    /// It runs there: this node does, or that one says so.
+    /// The resource runs on the named node: this node, or a peer that reports it.
     Runs(String),
-    /// That node is primary and connected, and does not say that it runs there.
+    /// The named node is primary and connected, but does not report the resource as running.
     Down(String, State),
-    /// It was paused there, and hastmon is off now: nobody can tell whether it still runs.
+    /// The resource was paused on the named node, where hastmon is now off. Whether it is still running is unknown.
     Left(String),
-    /// That node had the lease last, and is not heard.
+    /// The named node was the last holder of the lease and is silent.
     MayRun(String),
-    /// Too few nodes are in reach to know who has the lease.
+    /// Too few nodes are reachable to know the holder of the lease.
     Unknown,
-    /// No node has the lease.
+    /// No other node holds the lease, and the resource is not running here.
     Nowhere,
 }
 
 impl Whereabouts {
-    /// Whether it may run where this node does not see it.
+    /// Whether the resource may be running on a node that this node cannot see.
     pub(crate) const fn is_unsure(&self) -> bool {
         matches!(self, Self::Left(_) | Self::MayRun(_) | Self::Unknown)
     }
 }
 
-/// What is known here. `detail`: with all but the troubles.
+/// Determines the location. `detail` must be complete except for its list of problems.
 pub(crate) fn whereabouts(now: Instant, supervisor: &Supervisor, detail: &Detail) -> Whereabouts {
     if let Some(node) = &detail.runs_on {
         return Whereabouts::Runs(node.clone());
@@ -55,7 +55,7 @@ pub(crate) fn whereabouts(now: Instant, supervisor: &Supervisor, detail: &Detail
     let lease = supervisor.members();
     let bound = detail.bound.as_ref().map(|(holder, _)| holder.as_str());
     let holders = bound.into_iter().chain(lease.and_then(|lease| lease.renewed_by()));
-    // One that is heard says itself what it does.
+    // A holder that is in contact reports its state itself.
     if let Some(holder) = holders.into_iter().find(|holder| *holder != detail.node && heard(holder).is_none()) {
         return Whereabouts::MayRun(holder.to_string());
     }

@@ -1,6 +1,7 @@
-//! What two daemons say over a link that all of their resources share. Each resource has a session in it, which is a conversation of protocol 1
-//! (`peer.rs`). The hello that opens the connection is that of its first session, with one field more; a node that does not echo that field knows no
-//! bundles, and the connection is that session alone. Decides what a message says; never whether it is due.
+//! The messages of a link that all resources of two daemons share. Each resource has a session in the link, which
+//! carries protocol 1 (`peer.rs`). The connection opens with the hello of its first session, extended by one field. A
+//! node that does not echo this field does not support bundles, and the connection then carries only that session. This
+//! module defines the format, not when to send.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -8,69 +9,72 @@ use alloc::vec::Vec;
 use super::Lacks;
 use super::nv::List;
 
-/// Sessions that are repeated in one message. The daemon that hears it does for each what a beat takes, and shall not be late for others.
+/// Maximum number of repeated sessions in one message. The receiver processes a heartbeat for each of them, and that
+/// must not delay its other work.
 pub const MAX_AGAIN: usize = 512;
 
-/// Items in one message, for the same reason.
+/// Maximum number of items in one message, so that processing it does not delay the receiver's other work.
 pub const MAX_ITEMS: usize = 128;
 
-/// No item is added to a message beyond so many bytes: half of what a frame may have.
+/// No further item is added to a message beyond this many bytes, which is half the maximum frame size.
 const FULL_BYTES: usize = 32 << 10;
 
 const ITEM_HEAD_BYTES: usize = 1 + 8 + 4;
 const FIRST_SESSION: &str = "first_session";
 const ENDS: &str = "ends";
 
-/// Adds to a hello, or to its welcome, that bundles follow, in which this conversation has that number.
+/// Marks a hello or welcome as the start of a bundled link, in which this session has the given number.
 pub fn with_first_session(message: List, number: u64) -> List {
     message.with_u64(FIRST_SESSION, number)
 }
 
-/// Reads that.
+/// Returns the number of the first session if the message starts a bundled link.
 pub fn first_session(message: &List) -> Option<u64> {
     message.u64(FIRST_SESSION)
 }
 
-/// Adds to an answer that its daemon is being stopped.
+/// Marks a reply as coming from a daemon that is shutting down.
 pub(crate) fn of_one_that_ends(message: List) -> List {
     message.with_u8(ENDS, 1)
 }
 
-/// Reads that.
+/// Whether the reply comes from a daemon that is shutting down.
 pub(crate) fn is_of_one_that_ends(message: &List) -> bool {
     message.flag(ENDS)
 }
 
-/// One message of a link. Each of the caller is answered.
+/// One message of a link. Every bundle from the connecting node gets a reply.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Bundle {
-    /// Counts from 1, and is echoed in the answer. 0: it answers no message as a whole.
+    /// Counts from 1 and is echoed in the reply. 0 marks a bundle that is not the reply to a whole request.
     pub round: u64,
-    /// From the caller: these sessions say their last beat again, before any item. In the answer: of those, these would hear something else than last time.
+    /// In a request: the sessions that repeat their last heartbeat, processed before any item. In a reply: those of
+    /// them whose heartbeat reply has changed.
     pub again: Vec<u64>,
-    /// In the answer: of those, these have got the vote all the same.
+    /// In a reply: the sessions whose heartbeat reply has changed but whose vote was still granted.
     pub voted: Vec<u64>,
-    /// What happens in sessions, by their numbers.
+    /// The session events, each with its session number.
     pub items: Vec<(u64, Item)>,
 }
 
-/// What a beat that is repeated would be answered.
+/// How the reply to a repeated heartbeat compares with the previous reply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Echo {
     Same,
-    /// Something new, with the vote.
+    /// The reply has changed, but the vote is granted.
     Voted,
     Other,
 }
 
-/// Something happens in a session. Messages are encoded lists.
+/// An event in a session. Messages are encoded name-value lists.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Item {
-    /// It begins, with this hello.
+    /// Opens the session with this hello.
     Open(Vec<u8>),
-    /// A message; the first answer is the welcome.
+    /// A message of the session. The first reply is the welcome.
     Say(Vec<u8>),
-    /// It ends. In the place of the welcome: not over this link; a connection of its own tells why.
+    /// Closes the session. Sent instead of a welcome, it refuses the session on this link; a dedicated connection then
+    /// gets the reason.
     Close,
 }
 
@@ -85,7 +89,7 @@ impl Item {
 }
 
 impl Bundle {
-    /// With as many of these items as fit.
+    /// Moves as many waiting items into the bundle as fit.
     pub(crate) fn fill(self, waiting: &mut VecDeque<(u64, Item)>) -> Self {
         let mut bytes = 0;
         let fitting = waiting.iter().take(MAX_ITEMS).take_while(|(_, item)| {
@@ -96,7 +100,8 @@ impl Bundle {
         Self { items: waiting.drain(..count).collect(), ..self }
     }
 
-    /// The message. An item is its kind, its session, the length of its message and that; numbers with their least byte first.
+    /// Encodes the bundle. Each item consists of its kind, its session number, the message length and the message.
+    /// Numbers are little-endian.
     pub fn encode(&self) -> List {
         let mut items =
             Vec::with_capacity(self.items.iter().map(|(_, item)| ITEM_HEAD_BYTES + item.parts().1.len()).sum());
@@ -114,10 +119,10 @@ impl Bundle {
             .with_u8s("items", &items)
     }
 
-    /// Reads it.
+    /// Decodes a bundle.
     ///
     /// # Errors
-    /// What it lacks, or has too much of.
+    /// Fails if a field is missing or malformed, or has too many entries.
     pub fn decode(list: &List) -> Result<Self, Lacks> {
         let round = list.u64("round").ok_or_else(|| Lacks::field("round"))?;
         let sessions = |name| {

@@ -1,6 +1,6 @@
-//! What a daemon says of one of its resources beyond the original's fields, each with its type: for programs, and for what people are shown.
+//! The typed status of a resource beyond the legacy fields, for programs and for display.
 //!
-//! Decides how it stands in a message; never what is known. An original, and an older hastmonctl, ignore all of it.
+//! This module defines only the encoding. Legacy nodes and older versions of hastmonctl ignore all of these fields.
 
 use alloc::borrow::ToOwned;
 use alloc::format;
@@ -13,23 +13,23 @@ use super::sentences::{NOT_LISTENING, STOP_FAILED};
 use crate::pause::Paused;
 use crate::types::{Role, State};
 
-/// Items of one list in a message that are read: nodes and settings are fewer.
+/// Maximum number of items read from one list in a message. There are never this many nodes or settings.
 const MAX_ITEMS: usize = 4096;
 
-/// What keeps two nodes from running the resource.
+/// The mechanism that prevents two nodes from running the resource.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Protection {
-    /// Nothing: originals are among the nodes, or an operator has said that the others are off (`is_forced`).
+    /// No protection: legacy nodes are allowed, or an operator has declared the other nodes to be off (`is_forced`).
     #[default]
     None,
     /// The lease.
     Lease,
-    /// The lease, and a script that turns nodes off.
+    /// The lease and a fence script.
     LeaseAndFencing,
 }
 
 impl Protection {
-    /// The word for it.
+    /// Returns the name used on the wire and in `status`.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::None => "none",
@@ -41,14 +41,15 @@ impl Protection {
     const ALL: [Self; 3] = [Self::None, Self::Lease, Self::LeaseAndFencing];
 }
 
-/// Something that is not as it should be.
+/// A problem shown in `status`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Trouble {
-    /// The resource does not run, may run where it should not, or is of no use to some who need it; otherwise it only lacks a reserve.
+    /// Whether the resource is not running, may be running where it should not, or is unusable for some clients. Other
+    /// problems reduce only the redundancy.
     pub is_grave: bool,
     /// The only part that a decision may depend on.
     pub kind: TroubleKind,
-    /// What, in a few words.
+    /// A short description.
     pub text: String,
 }
 
@@ -68,51 +69,52 @@ impl Trouble {
     }
 }
 
-/// A setting that another node has otherwise in its file.
+/// A setting that has a different value in a peer's configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Difference {
-    /// The other node.
+    /// The peer's name.
     pub node: String,
-    /// The setting.
+    /// The name of the setting.
     pub setting: String,
-    /// Its value here.
+    /// The value on this node.
     pub here: String,
-    /// Its value there.
+    /// The value on the peer.
     pub there: String,
 }
 
-/// One of several addresses of a node, at which it is not reached.
+/// One of several addresses of a peer, at which the peer is unreachable.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LostWay {
-    /// The node.
+    /// The peer's name.
     pub node: String,
     /// The address, as configured.
     pub address: String,
-    /// For how long it has not been.
+    /// How long the address has been unreachable.
     pub lost_for: Duration,
-    /// Why.
+    /// Why the path failed.
     pub why: String,
 }
 
-/// A node of the resource: this one, or what another says of itself. Without a role it is not connected to this node, or has fallen silent.
+/// The status of one node of the resource: this node, or a peer as it reports itself. A peer without a role is not
+/// connected or is silent.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NodeDetail {
-    /// Its name.
+    /// The node's name.
     pub node: String,
-    /// Its role.
+    /// The node's role.
     pub role: Option<Role>,
-    /// The state of the resource there; of a watchdog, of the resource as a whole.
+    /// The state of the resource on that node. A witness reports the state of the resource in the whole cluster.
     pub state: Option<State>,
-    /// The lower takes over first.
+    /// The node's priority. The node with the lowest number takes over first.
     pub priority: Option<i32>,
-    /// How long it has been connected to this node; never of this node itself.
+    /// How long the peer has been connected to this node; `None` for this node itself.
     pub connected_for: Option<Duration>,
-    /// It has fallen silent: role and state that it had when it was heard last, and how long ago that was.
+    /// For a silent peer: its last reported role and state, and the age of that report.
     pub was: Option<(Role, State, Duration)>,
 }
 
 impl NodeDetail {
-    /// What was only heard before, said as such.
+    /// Describes a silent peer and its last report.
     pub fn silent(&self) -> Option<String> {
         let (role, state, silent_for) = self.was?;
         let ago = silent_for.as_secs_f64();
@@ -120,76 +122,79 @@ impl NodeDetail {
     }
 }
 
-/// What there is to say of a resource beyond the original's fields. Times are to the microsecond.
+/// The status of a resource beyond the legacy fields. Durations have microsecond precision.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Detail {
-    /// This node.
+    /// The name of this node.
     pub node: String,
-    /// What keeps two nodes from running it.
+    /// The mechanism that prevents two nodes from running the resource.
     pub protection: Protection,
-    /// The lease that is held here, or else the highest that this node has voted for.
+    /// The epoch of the lease held here, or else the highest epoch that this node has voted for.
     pub epoch: u64,
-    /// An operator answers for the lease that is held here.
+    /// Whether an operator forced the lease held here.
     pub is_forced: bool,
-    /// How long the lease lasts that is held here, unless it is renewed.
+    /// The remaining time of the lease held here, unless it is renewed.
     pub lease_left: Option<Duration>,
-    /// Nodes whose votes this node has.
+    /// The number of votes that this node has.
     pub votes: Option<u32>,
-    /// Nodes in reach, this one included.
+    /// The number of reachable nodes, including this one.
     pub in_reach: Option<u32>,
-    /// Nodes that vote.
+    /// The number of voters.
     pub voters: u32,
-    /// Votes that make a primary.
+    /// The number of votes in a quorum.
     pub needed: u32,
-    /// Who has the vote of this node, and for how long.
+    /// The node to which this node's vote is bound, and the remaining time.
     pub bound: Option<(String, Duration)>,
     /// The node that runs the resource, as far as this one knows.
     pub runs_on: Option<String>,
-    /// Of a secondary that can: about how soon it would take over.
+    /// For a secondary that can take over: the approximate failover time.
     pub standby: Option<Duration>,
-    /// Of a secondary: what it would do if the primary failed now, or why it could not, in words.
+    /// For a secondary: a description of what it would do if the primary failed now, or why it could not take over.
     pub standby_told: Option<String>,
-    /// Why this node gives no votes.
+    /// Why this node does not vote.
     pub no_votes: Option<String>,
-    /// What a primary, or a secondary that wants to be one, waits for.
+    /// What a primary, or a secondary that wants to take over, is waiting for.
     pub waits: Option<String>,
-    /// Calls of the script that have failed and still matter, with what it printed last.
+    /// The failed hooks that are still relevant, each with its last line of output.
     pub script: Vec<String>,
-    /// What is wrong around the resource though it runs, here or on the node that is named: clients may not reach it, or it cannot write.
+    /// Problems of the running resource, here or on the named node: for example, clients may not reach it, or it cannot
+    /// write.
     pub around: Vec<String>,
-    /// How late the worker woke up at worst in the last minute.
+    /// The worst wake-up delay in the last minute.
     pub lateness: Option<Duration>,
-    /// It is paused: on which node that was said, by whom, since when and for how long.
+    /// If the resource is paused: the node on which the pause was requested, by whom, since when and for how long.
     pub pause: Option<(String, Paused)>,
-    /// The node on which it has to be renamed first, while it is paused.
+    /// The node on which the paused resource must be renamed first.
     pub renames_first: Option<String>,
-    /// A primary for which votes are kept, and how many.
+    /// The primary to which votes are pinned, and their number.
     pub kept: Option<(String, u32)>,
-    /// The lease that is held here has no end: a majority keeps its votes for it.
+    /// Whether the lease held here has no end because a quorum of votes is pinned.
     pub is_kept: bool,
-    /// The vote of this node is kept, and bound without end.
+    /// Whether this node's vote is pinned without a time limit.
     pub is_bound_kept: bool,
-    /// The vote of this node is bound by what it recorded before its start: its holder has not been heard since.
+    /// Whether this node's vote is bound only by the record from before the daemon started, because the holder has been
+    /// silent since then.
     pub is_bound_old: bool,
-    /// No primary is heard that runs it, and it may run nevertheless.
+    /// Whether the resource may be running although no primary reports it.
     pub is_unsure: bool,
-    /// What is not as it should be: that it is paused, then the gravest first.
+    /// All problems: a pause first, then the severe ones, then the rest.
     pub troubles: Vec<Trouble>,
     /// The nodes of the resource, in the order of the configuration.
     pub nodes: Vec<NodeDetail>,
-    /// Settings in which the file of another node differs.
+    /// The settings that differ in a peer's configuration.
     pub differences: Vec<Difference>,
-    /// Addresses at which nodes are not reached, though they have others.
+    /// The addresses at which peers with several addresses are unreachable.
     pub lost_ways: Vec<LostWay>,
-    /// After how long the timer of the hardware resets this host when that stands still, or why it does not; `None`: it shall not.
+    /// The timeout after which the hardware watchdog resets a frozen host, or why it is not armed; `None` if none is
+    /// configured.
     pub hardware_watchdog: Option<Result<Duration, String>>,
-    /// Whichever so many nodes fail now, it runs on or is started elsewhere; `None`: that is not known here.
+    /// How many nodes may fail now while the resource keeps running or fails over; `None` if this node does not know.
     pub may_fail: Option<u32>,
-    /// The nodes that cannot be counted on now: each with what it lacks, and why.
+    /// The nodes that currently do not contribute to redundancy, each with a description of its problem.
     pub lacking: Vec<(String, String)>,
     /// Those of `lacking` whose host is up while nothing listens on the daemon's port.
     pub not_listening: Vec<String>,
-    /// How often it has ended by itself of late, when it does not stay up here.
+    /// The number of recent unexpected exits, if the resource is in a crash loop on this node.
     pub ended: Option<u32>,
 }
 
@@ -212,7 +217,8 @@ impl NodeDetail {
 }
 
 impl Detail {
-    /// A node that was left with the resource during a pause: it ran there last, hastmon is off there, and nothing has given back the vote of this node.
+    /// Returns the node on which the resource was left during a pause: the resource last ran there, hastmon is off
+    /// there, and this node's vote has not been released.
     pub fn left_on(&self) -> Option<&str> {
         let (holder, _) = self.bound.as_ref().filter(|(holder, _)| *holder != self.node && self.runs_on.is_none())?;
         (self.pause.is_some() && self.not_listening.contains(holder)).then_some(holder)
@@ -332,7 +338,7 @@ impl Detail {
         list
     }
 
-    /// Reads the fields of resource number `i`; `None` when there are none, or not all that always are.
+    /// Reads the fields of resource number `i`. Returns `None` if a required field is missing.
     pub fn decode(fields: Fields<'_>, i: usize) -> Option<Self> {
         let name = |field: &str| format!("{field}{i}");
         let text = |field: &str| fields.str(&name(field)).map(ToOwned::to_owned);

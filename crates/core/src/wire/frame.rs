@@ -1,34 +1,36 @@
 //! The frame around every message: `version: u8`, `size: u32` (little-endian), then `size` bytes.
 //!
-//! Decides which versions and sizes are taken; never reads nor writes. A size is judged before anything is kept for it.
+//! This module decides which versions and sizes are accepted, and does no I/O. The size is checked before any memory is
+//! allocated for the message.
 
 use alloc::vec::Vec;
 
 pub use super::CONTROL_LIMIT;
 use super::nv::List;
 
-/// Bytes before those of the message.
+/// The size of the frame header in bytes.
 pub const HEADER_SIZE: usize = 5;
 
-/// Bytes in a message from the network, without the header. The largest known one, a status reply for one resource,
-/// takes about 70 bytes for each remote and 400 besides.
+/// Maximum size of a network message, in bytes without the header. The largest known message, a status reply for one
+/// resource, takes about 400 bytes plus 70 per remote.
 pub const NETWORK_LIMIT: usize = 64 << 10;
 
-/// Bytes that encryption adds to a list of version 1: the header of the pair that carries it, a public key (in the answer to a first message),
-/// a tag, and padding.
+/// The number of bytes that encryption adds to a protocol 1 list: the header of the pair that carries it, a public key
+/// (in the reply to a first message), a tag and padding.
 const SEALING_SIZE: usize = 14 + 32 + 16 + 7;
 
-/// Bytes in a list of version 1: as many as fit into a message from the network when they are encrypted, so that a list which can be sent
-/// without a key can be sent with one. It also keeps each Noise message below the 65,535 bytes that one may have.
+/// Maximum size of a protocol 1 list. It still fits into a network message after encryption, so any list that can be
+/// sent without a key can also be sent with one. The limit also keeps each Noise message below its maximum of 65,535
+/// bytes.
 pub const PLAINTEXT_LIMIT: usize = NETWORK_LIMIT - SEALING_SIZE;
 
-/// Versions of the protocol that are spoken here.
+/// The supported protocol versions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Version {
-    /// What hastmon 0.3 speaks, and every hastmon on its control socket.
+    /// The protocol of hastmon 0.3, also used by every version on the control socket.
     V0 = 0,
-    /// What nodes speak that have the lease.
+    /// The protocol of nodes that use the lease.
     V1 = 1,
 }
 
@@ -39,38 +41,38 @@ impl Version {
     }
 }
 
-/// What is known of a message before its bytes are read.
+/// The decoded frame header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Header {
-    /// How to understand the message.
+    /// The protocol version of the message.
     pub version: Version,
-    /// Bytes that follow, within the limit.
+    /// The number of bytes that follow, already checked against the limit.
     pub size: usize,
 }
 
-/// A header that is not accepted; what follows it cannot be made sense of, so the connection is over.
+/// An unacceptable header. The following bytes cannot be interpreted, so the connection must be closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum HeaderError {
-    /// Not one of those that are taken.
+    /// The protocol version is not accepted.
     #[error("the peer speaks protocol version {0}, which is not spoken here: is it a hastmon, and of what version?")]
     Version(u8),
-    /// Announces more than is accepted here.
+    /// The announced size exceeds the limit.
     #[error(transparent)]
     TooLarge(#[from] TooLarge),
 }
 
-/// A message beyond the limit of its place.
+/// Error: a message exceeds the size limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("a message of {size} bytes, but at most {limit} are allowed here")]
 pub struct TooLarge {
-    /// Bytes in the message.
+    /// The size of the message in bytes.
     pub size: usize,
-    /// Bytes that are allowed.
+    /// The limit in bytes.
     pub limit: usize,
 }
 
 impl Header {
-    /// Judges the first bytes of a message that may be of one of `versions`. `limit`, in bytes: [`NETWORK_LIMIT`] or [`CONTROL_LIMIT`].
+    /// Decodes and validates a header, accepting only `versions`. `limit` is [`NETWORK_LIMIT`] or [`CONTROL_LIMIT`].
     pub fn decode(bytes: [u8; HEADER_SIZE], versions: &[Version], limit: usize) -> Result<Self, HeaderError> {
         let [version, size @ ..] = bytes;
         let known = versions.iter().copied().find(|known| known.to_wire() == version);
@@ -83,7 +85,7 @@ impl Header {
     }
 }
 
-/// A whole message, ready to be sent. `limit`, in bytes, is the one that the receiver applies.
+/// Encodes a complete frame, ready to be sent. `limit` is the receiver's size limit in bytes.
 pub fn encode(version: Version, list: &List, limit: usize) -> Result<Vec<u8>, TooLarge> {
     let body = list.encode();
     let size = body.len();
@@ -134,7 +136,7 @@ mod tests {
 
     #[test]
     fn what_may_be_said_without_a_key_may_be_said_with_one() {
-        // As large as the encrypted answer to a first message gets.
+        // The largest possible encrypted reply to a first message.
         let sealed = List::new().with_u8s("noise", &alloc::vec![7; PLAINTEXT_LIMIT + 32 + 16]);
         assert!(encode(Version::V1, &sealed, NETWORK_LIMIT).is_ok());
         const { assert!(PLAINTEXT_LIMIT + 32 + 16 <= 65_535) };

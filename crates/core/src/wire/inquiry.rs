@@ -1,31 +1,31 @@
-//! The question of a node that is about to try a script: what another one knows of the resource. It has a connection of its own, in the place of a
-//! [`Hello`](super::peer::Hello); its answer is a [`StatusReply`](super::reply::StatusReply), and with a key only who has that can read it.
-//! Decides what a message says; never what is known.
+//! The status request that a node sends to a peer before a test run of a script. It uses a dedicated connection and
+//! replaces the [`Hello`](super::peer::Hello). The reply is a [`StatusReply`](super::reply::StatusReply); if a key is
+//! configured, only a node that has the key can read it. This module defines only the message format.
 
 use alloc::borrow::ToOwned;
 use alloc::string::String;
 
 use super::nv::List;
 
-/// The first message of such a connection, and the last but for its answer.
+/// A status request from a peer. It is the only message on its connection besides the reply.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Inquiry {
-    /// The caller's program.
+    /// The sender's program version.
     pub version: String,
-    /// The caller's name.
+    /// The sender's node name.
     pub node: String,
-    /// What it is about.
+    /// The resource whose status is requested.
     pub resource: String,
 }
 
 impl Inquiry {
-    /// The message.
+    /// Encodes the message.
     pub fn encode(&self) -> List {
         let list = List::new().with_u8("inquiry", 1).with_str("version", &self.version);
         list.with_str("node", &self.node).with_str("resource", &self.resource)
     }
 
-    /// Reads it; `None`: it is another first message.
+    /// Decodes the message. Returns `None` if it is another kind of first message.
     pub fn decode(list: &List) -> Option<Self> {
         list.u8("inquiry").filter(|inquiry| *inquiry == 1)?;
         let text = |name: &str| list.str(name).map(ToOwned::to_owned);

@@ -1,11 +1,14 @@
-//! What goes over the wire: bytes to typed messages and back.
+//! The wire formats: conversion between bytes and typed messages.
 //!
-//! Decides which bytes are a message and what it says; never whether its sender may say it, nor what to answer.
-//! From the outside in: [`frame`] (version and size), [`nv`] (name-value pairs), then the messages of protocol 0:
-//! [`request`] (what a caller opens a connection with), [`session`] (a primary and a secondary that are connected),
-//! [`reply`] (to set role and status) with our [`detail`], and [`signature`] beside the requests; and those of protocol 1: [`peer`], and
-//! [`bundle`] for many resources at once, with what [`way`] and [`tag`] add to either.
-//! `tests/recorded_traffic.rs` holds all of it against the traffic of original daemons.
+//! This module decides whether bytes form a message and what it contains. Authorization and replies are handled
+//! elsewhere.
+//! The layers, from the outside in, are [`frame`] (version and size), [`nv`] (name-value pairs) and the messages.
+//!
+//! Protocol 0 consists of [`request`] (the first message of a connection) with its [`signature`], [`session`] (between
+//! a primary and a secondary), and [`reply`] (to set role and status) with the extension [`detail`].
+//! Protocol 1 consists of [`peer`] and, for many resources at once, [`bundle`]; [`way`] and [`tag`] add fields to both.
+//!
+//! `tests/recorded_traffic.rs` checks the formats against traffic recorded from legacy daemons.
 
 pub mod bundle;
 pub mod detail;
@@ -24,14 +27,15 @@ pub mod way;
 
 use alloc::string::String;
 
-/// Bytes in a message on the control socket, without the header. A status reply there may speak of 10,000 resources
-/// with a dozen remotes and five further lines each. Whoever can open that socket is trusted with the daemon's memory.
+/// Maximum message size on the control socket, in bytes without the header. It allows a status reply for 10,000
+/// resources, each with a dozen remotes and five extra lines. Any client that can open this socket is trusted not to
+/// exhaust the daemon's memory.
 pub const CONTROL_LIMIT: usize = 32 << 20;
 
-/// The version of this program, as it is told to other nodes.
+/// The version of this program, as sent to peers.
 pub(crate) const VERSION: &str = env!("CARGO_PKG_VERSION");
 
-/// A message whose kind is clear from its place lacks what such a message must say.
+/// Error: a required field of a message is missing or invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the message has no valid `{0}`: the peer is no hastmon, or one of an unknown version")]
 pub struct Lacks(
@@ -45,7 +49,7 @@ impl Lacks {
     }
 }
 
-/// An error number of a reply. 0 means "ok", as does none at all.
+/// Reads the error number of a reply. Both 0 and a missing field mean success.
 fn error_number(fields: nv::Fields<'_>, name: &str) -> Option<i16> {
     fields.i16(name).filter(|&number| number != 0)
 }

@@ -1,7 +1,8 @@
 //! The name-value codec: an ordered list of typed, named values.
 //!
-//! Decides which bytes are a list; never what the names mean. Padding is written as zeros and ignored when read: the
-//! original sends whatever its memory holds there. Everything else is exact: a list with one bad pair is no list.
+//! This module validates the encoding but does not interpret the names. Padding is written as zeros and ignored when
+//! read, because legacy nodes send uninitialized memory there. Everything else is strict: one malformed pair
+//! invalidates the whole list.
 
 use alloc::collections::BTreeMap;
 use alloc::vec;
@@ -11,73 +12,74 @@ use compact_str::ToCompactString;
 
 use super::CONTROL_LIMIT;
 
-/// Names and most texts are short, and there are a dozen in each heartbeat: they take no allocation.
+/// An inline string. Each heartbeat has a dozen short names and texts, and this type stores them without allocating.
 type Name = compact_str::CompactString;
-/// A heartbeat, or the answer to one, has no more.
+/// Initial capacity of a list: enough for a heartbeat or its reply.
 const USUAL_PAIRS: usize = 16;
 
-/// type: u8, namesize: u8, dsize: u32.
+/// The size of a pair header: `type: u8`, `namesize: u8`, `dsize: u32`.
 const PAIR_HEADER_SIZE: usize = 6;
-/// Name and value are padded to a multiple of this, each by itself.
+/// The name and the value are each padded to a multiple of this size.
 const ALIGNMENT: usize = 8;
-/// Pairs in one list: as many of the smallest as fill the largest frame. Whoever brings more has passed no frame.
+/// Maximum number of pairs in a list: as many minimal pairs as fit into the largest frame. A longer list cannot have
+/// come from a valid frame.
 pub const MAX_PAIRS: usize = CONTROL_LIMIT / (PAIR_HEADER_SIZE + 2 * ALIGNMENT);
 
-/// Stands in the place of a type after the last pair.
+/// The type byte that marks the end of the list.
 const TYPE_END: u8 = 0;
 const TYPE_STRING: u8 = 17;
 
-/// Bytes that are no list.
+/// Error: the bytes are not a valid list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("malformed message: pair {pair}: {fault}")]
 pub struct DecodeError {
-    /// Which pair is at fault, from 0.
+    /// The index of the malformed pair, counted from 0.
     pub pair: usize,
-    /// What is wrong with it.
+    /// What is wrong with the pair.
     pub fault: Fault,
 }
 
-/// What can be wrong with a pair.
+/// The ways in which a pair can be malformed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Fault {
-    /// The sizes in its header reach beyond the end of the message.
+    /// The sizes in the pair header extend beyond the end of the message.
     #[error("it does not fit into the message")]
     Truncated,
-    /// No such type; the bit 0x80 makes any type an unknown one.
+    /// The type is unknown. This includes every type with bit 0x80 set.
     #[error("its type {0} is unknown")]
     Type(u8),
-    /// Empty, without its NUL, with another NUL inside, or not UTF-8.
+    /// The name is empty, lacks its terminating NUL, contains another NUL, or is not UTF-8.
     #[error("its name is not a NUL-terminated UTF-8 text")]
     Name,
-    /// dsize is 0.
+    /// The value is empty (`dsize` is 0).
     #[error("it has no value")]
     NoValue,
-    /// The size of the value does not go with its type.
+    /// The size of the value does not match its type.
     #[error("a value of {size} bytes cannot have type {kind}")]
     Size {
-        /// The number of the type.
+        /// The type number.
         kind: u8,
-        /// Bytes in the value.
+        /// The size of the value in bytes.
         size: usize,
     },
-    /// Without its NUL, with another NUL inside, or not UTF-8.
+    /// The string lacks its terminating NUL, contains another NUL, or is not UTF-8.
     #[error("its string is not a NUL-terminated UTF-8 text")]
     Text,
     /// Only zeros may follow the end of the list.
     #[error("it stands after the end of the list")]
     AfterEnd,
-    /// More than [`MAX_PAIRS`].
+    /// The list has more than [`MAX_PAIRS`] pairs.
     #[error("there are more than {MAX_PAIRS} pairs")]
     TooMany,
 }
 
-/// Named values in their order. Holds only what the wire can carry, so that `decode(encode(list)) == list`.
+/// An ordered list of named values. It holds only pairs that can be encoded, so `decode(encode(list)) == list`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct List {
     pairs: Vec<(Name, Value)>,
 }
 
-/// The pairs of a list, or of a part of one, by their names. Each name is looked for from the first pair on.
+/// A view for looking up the pairs of a list, or of a part of it, by name. Each lookup scans from the first pair.
 #[derive(Clone, Copy, Debug)]
 pub struct Fields<'a>(&'a [(Name, Value)]);
 
@@ -87,22 +89,23 @@ impl List {
         Self::default()
     }
 
-    /// All pairs in their order.
+    /// Iterates over all pairs in order.
     pub fn pairs(&self) -> impl ExactSizeIterator<Item = (&str, &Value)> {
         self.pairs.iter().map(|(name, value)| (name.as_str(), value))
     }
 
-    /// All pairs by their names.
+    /// Returns a view for looking up pairs by name.
     pub const fn fields(&self) -> Fields<'_> {
         Fields(self.pairs.as_slice())
     }
 
-    /// The string of this name; `None` when absent or of another type.
+    /// Returns the string with this name, or `None` if it is absent or has another type.
     pub fn str(&self, name: &str) -> Option<&str> {
         self.fields().str(name)
     }
 
-    /// The strings `field0`, `field1` and so forth, wherever they stand, up to the first number that no string has. In one pass.
+    /// Returns the strings `field0`, `field1` and so on, in any position, up to the first number that has no string.
+    /// Takes a single pass.
     pub fn numbered(&self, field: &str) -> Vec<&str> {
         let mut found = BTreeMap::new();
         for (name, value) in &self.pairs {
@@ -119,8 +122,8 @@ impl List {
         texts.collect()
     }
 
-    /// What is said of several things in turn: the pairs from the name `field0` on, from `field1` on and so forth, each up to the next, for
-    /// as long as the numbers go on. In one pass, however many there are.
+    /// Splits the list into sections that begin at the names `field0`, `field1` and so on, for as long as the numbers
+    /// are consecutive. Takes a single pass, however many sections there are.
     pub fn parts(&self, field: &str) -> impl Iterator<Item = Fields<'_>> {
         let from = move |pairs: &[(Name, Value)], number: usize| {
             let name = nth(field, number);
@@ -135,7 +138,7 @@ impl List {
         })
     }
 
-    /// Appends what there is to say of a value; nothing where there is none.
+    /// Calls `append` with the value if there is one.
     #[must_use]
     pub fn with_some<T>(self, value: Option<T>, append: impl FnOnce(Self, T) -> Self) -> Self {
         match value {
@@ -144,12 +147,12 @@ impl List {
         }
     }
 
-    /// Whether this is so: what is left out is not.
+    /// Whether the flag is set. A missing flag is false.
     pub fn flag(&self, name: &str) -> bool {
         self.fields().flag(name)
     }
 
-    /// Appends that something is so; nothing if it is not.
+    /// Appends the flag if it is true. A false flag is omitted.
     #[must_use]
     pub fn with_flag(self, name: &str, is_so: bool) -> Self {
         if is_so { self.with_u8(name, 1) } else { self }
@@ -162,8 +165,8 @@ impl List {
         self.with(name, Value::Str(text))
     }
 
-    /// Appends a pair. One that has no form on the wire (a name of more than 254 bytes, a NUL in a text, an empty
-    /// array) is left out: the receiver then misses it, and reads nothing wrong.
+    /// Appends a pair. A pair that cannot be encoded (a name of more than 254 bytes, a NUL in a string, an empty array)
+    /// is omitted, so the receiver sees a missing field instead of a wrong one.
     #[must_use]
     pub fn with(mut self, name: &str, value: Value) -> Self {
         if has_form(name, &value) {
@@ -175,7 +178,7 @@ impl List {
         self
     }
 
-    /// The bytes of this list, without a frame.
+    /// Encodes the list, without a frame.
     pub fn encode(&self) -> Vec<u8> {
         let size = |(name, value): &(Name, Value)| PAIR_HEADER_SIZE + padded(name.len() + 1) + padded(value.size());
         let mut out = vec![0; self.pairs.iter().map(size).sum()];
@@ -186,7 +189,7 @@ impl List {
         out
     }
 
-    /// Reads a list that takes up all of `bytes`, but for zeros at the end.
+    /// Decodes a list. It must fill all of `bytes`, except for trailing zeros.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         let mut list = Self { pairs: Vec::with_capacity(USUAL_PAIRS) };
         let mut input = bytes;
@@ -209,17 +212,17 @@ impl List {
 }
 
 impl<'a> Fields<'a> {
-    /// The value of the first pair of this name.
+    /// Returns the value of the first pair with this name.
     pub fn get(self, name: &str) -> Option<&'a Value> {
         self.0.iter().find(|(known, _)| known == name).map(|(_, value)| value)
     }
 
-    /// Whether this is so: what is left out is not.
+    /// Whether the flag is set. A missing flag is false.
     pub fn flag(self, name: &str) -> bool {
         self.u8(name).is_some_and(|flag| flag != 0)
     }
 
-    /// The string of this name; `None` when absent or of another type.
+    /// Returns the string with this name, or `None` if it is absent or has another type.
     pub fn str(self, name: &str) -> Option<&'a str> {
         match self.get(name) {
             Some(Value::Str(text)) => Some(text),
@@ -228,12 +231,12 @@ impl<'a> Fields<'a> {
     }
 }
 
-/// The name `field0`, `field1` and so forth.
+/// Builds a numbered name such as `field0` or `field1`.
 pub(super) fn nth(field: &str, number: usize) -> Name {
     Name::new(field) + &number.to_compact_string()
 }
 
-/// Whether the wire can carry a pair.
+/// Whether the pair can be encoded.
 fn has_form(name: &str, value: &Value) -> bool {
     let has_nul = |text: &str| text.as_bytes().contains(&0);
     let fits = u8::try_from(name.len() + 1).is_ok() && u32::try_from(value.size()).is_ok_and(|size| size != 0);
@@ -244,7 +247,7 @@ const fn padded(size: usize) -> usize {
     size.next_multiple_of(ALIGNMENT)
 }
 
-/// Writes a pair that the wire can carry over the zeros at the front of `out`, and takes those off.
+/// Writes an encodable pair to the zeroed start of `out`, and advances `out` past it.
 fn encode_pair(out: &mut &mut [u8], name: &str, value: &Value) {
     let mut take = |size| out.split_off_mut(..size).unwrap_or_default();
     let ([name_size, ..], [a, b, c, d, ..]) = ((name.len() + 1).to_le_bytes(), value.size().to_le_bytes());
@@ -257,7 +260,8 @@ fn put(place: &mut [u8], bytes: &[u8]) {
     place.get_mut(..bytes.len()).into_iter().for_each(|place| place.copy_from_slice(bytes));
 }
 
-/// Takes one pair off the front of `input`. No size that the sender states is believed before the bytes are there.
+/// Decodes one pair and advances `input` past it. Sizes stated by the sender are checked against the available bytes
+/// before use.
 fn decode_pair(input: &mut &[u8]) -> Result<(Name, Value), Fault> {
     let (&[kind, name_size, ref value_size @ ..], rest) =
         input.split_first_chunk::<PAIR_HEADER_SIZE>().ok_or(Fault::Truncated)?;
@@ -271,7 +275,7 @@ fn decode_pair(input: &mut &[u8]) -> Result<(Name, Value), Fault> {
     Ok((name, Value::from_bytes(kind, value)?))
 }
 
-/// Takes `size` bytes and their padding off the front of `input`.
+/// Returns the next `size` bytes, and advances `input` past them and their padding.
 fn take_padded<'a>(input: &mut &'a [u8], size: usize) -> Result<&'a [u8], Fault> {
     let (padded, rest) = size
         .checked_next_multiple_of(ALIGNMENT)
@@ -281,7 +285,7 @@ fn take_padded<'a>(input: &mut &'a [u8], size: usize) -> Result<&'a [u8], Fault>
     padded.get(..size).ok_or(Fault::Truncated)
 }
 
-/// A text with its terminating NUL, and with no other.
+/// Decodes a UTF-8 string that ends with its only NUL.
 fn text(bytes: &[u8]) -> Option<Name> {
     let text = bytes.strip_suffix(&[0]).filter(|text| !text.contains(&0))?;
     str::from_utf8(text).ok().map(Name::new)
@@ -298,11 +302,11 @@ fn numbers<T, const N: usize>(kind: u8, bytes: &[u8], from: fn([u8; N]) -> T) ->
     }
 }
 
-/// Everything that is the same for each type of number: a line of the table below says what differs.
+/// Generates the code that all number types share. Each line of the table below describes one type.
 macro_rules! number_types {
     ($($one:ident = $one_type:literal, $many:ident = $many_type:literal:
        $int:ident $with_one:ident, $get_many:ident $with_many:ident;)*) => {
-        /// A value with its type.
+        /// A typed value.
         #[derive(Clone, Debug, PartialEq, Eq)]
         pub enum Value {
             $(
@@ -311,7 +315,7 @@ macro_rules! number_types {
                 #[doc = concat!("An array of `", stringify!($int), "`, never empty on the wire.")]
                 $many(Vec<$int>),
             )*
-            /// A text without NUL.
+            /// A string without NUL.
             Str(Name),
         }
 
@@ -323,7 +327,7 @@ macro_rules! number_types {
                 }
             }
 
-            /// Its bytes on the wire, without padding.
+            /// Returns the encoded size in bytes, without padding.
             fn size(&self) -> usize {
                 match self {
                     $(
@@ -335,7 +339,7 @@ macro_rules! number_types {
             }
 
             fn write(&self, out: &mut [u8]) {
-                // Whole messages travel as bytes.
+                // Fast path: whole messages are nested as byte arrays.
                 if let Self::U8s(bytes) = self {
                     return put(out, bytes);
                 }
@@ -433,7 +437,7 @@ mod tests {
         List::decode(bytes).unwrap_err().fault
     }
 
-    /// A pair named `x` with this header and value.
+    /// Builds a pair named `x` with the given header and value.
     fn pair(kind: u8, name_size: u8, value_size: u32, value: &[u8]) -> Vec<u8> {
         let mut bytes = vec![kind, name_size];
         bytes.extend(value_size.to_le_bytes());
@@ -608,7 +612,7 @@ mod tests {
             }
         }
 
-        /// Random bytes seldom get past the first header; headers of small numbers do.
+        /// Random bytes rarely get past the first header, so this test builds headers from small numbers.
         #[test]
         fn bytes_that_look_like_pairs_give_a_list_or_an_error(
             pairs in many((0..20_u8, 0..10_u8, 0..20_u32, many(0..3_u8, 0..24)), 0..6),

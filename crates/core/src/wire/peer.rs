@@ -1,8 +1,9 @@
-//! Protocol 1: what nodes say to each other over a connection that stays open.
+//! Protocol 1: the messages that nodes exchange over a persistent connection.
 //!
-//! Each resource has such a session with each other node, as a rule within a link (`bundle.rs`). [`Hello`] and [`Welcome`] begin it; then each [`Said`] of the caller is answered
-//! by a [`Heard`] of the daemon, but for those that need none. Unknown names are ignored, so that a later version can add to it.
-//! Decides what a message says; never whether it is due.
+//! Each resource has a session with each peer, usually within a shared link (`bundle.rs`). A session begins with
+//! [`Hello`] and [`Welcome`]. The connecting node then sends [`Said`] messages, and the receiver answers those that
+//! need a reply with a [`Heard`]. Unknown fields are ignored, so that later versions can add fields.
+//! This module defines the format, not when to send.
 
 use alloc::borrow::ToOwned;
 use alloc::string::String;
@@ -26,131 +27,136 @@ mod vote;
 use fields::{micros, role, span_of, state, text, u8_of, u64_of};
 use vote::{MAX_VOTERS, ask, verdict, voters, with_ask, with_verdict, with_voters};
 
-/// The oldest and the newest protocol of this kind that is spoken here.
+/// The oldest and newest supported versions of the peer protocol.
 pub const PROTOCOLS: (u8, u8) = (1, 1);
 
-/// The first message: who calls, and about what.
+/// The first message of a session. It identifies the sender and the resource.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Hello {
-    /// The oldest and the newest protocol that the caller speaks.
+    /// The oldest and newest protocol versions that the sender supports.
     pub protocols: (u8, u8),
-    /// The caller's program.
+    /// The sender's program version.
     pub version: String,
-    /// The caller's name.
+    /// The sender's node name.
     pub node: String,
-    /// What it is about.
+    /// The resource of this session.
     pub resource: String,
-    /// The caller's role.
+    /// The sender's role.
     pub role: Role,
-    /// The caller's priority.
+    /// The sender's priority.
     pub priority: i32,
-    /// Who votes, as the caller has it.
+    /// The sender's voter set.
     pub voters: Voters,
-    /// The caller asks a holder for the lease that it wants ([`Said::Outranks`]). Who does not expects that its beats are enough.
+    /// Whether the sender explicitly asks a holder to hand over the lease ([`Said::Outranks`]). A sender without this
+    /// flag expects its heartbeats to trigger the handover.
     pub asks_holder: bool,
-    /// Any number that the calling daemon says in all its calls, and no other one. Earlier versions say none.
+    /// An arbitrary number that identifies the sending daemon process and is the same in all its sessions. Earlier
+    /// versions do not send it.
     pub life: Option<u64>,
 }
 
-/// The answer to a [`Hello`].
+/// The reply to a [`Hello`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Welcome {
-    /// The protocol that is spoken from here on.
+    /// The negotiated protocol version.
     pub protocol: u8,
-    /// The program here.
+    /// The responder's program version.
     pub version: String,
-    /// The name of this node.
+    /// The responder's node name.
     pub node: String,
-    /// Who votes, as it has it.
+    /// The responder's voter set.
     pub voters: Voters,
 }
 
-/// What the caller says over an open connection.
+/// A message that the connecting node sends in an open session.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Said {
-    /// At every heartbeat, or every third of who is no primary and hears one: I am here. Answered.
+    /// A heartbeat, which gets a reply. A node that is not primary and is in contact with a primary sends only every
+    /// third one.
     Beat {
         /// Counts from 1 in each connection.
         seq: u64,
-        /// What is known of the resource at the caller.
+        /// The state of the resource on the sender.
         state: State,
-        /// The digest of the voters in the configuration there.
+        /// The digest of the voter set in the sender's configuration.
         voters: u64,
-        /// A vote is asked for.
+        /// A vote request, if any.
         ask: Option<Ask>,
-        /// What its file says for all nodes alike: with the first beat of a connection, and with the first one after that has changed.
+        /// The sender's cluster-wide settings. Included in the first heartbeat of a connection, and in the first one
+        /// after they change.
         shared: Option<Shared>,
-        /// Whether the resource is paused, as it is known there.
+        /// The pause state known to the sender.
         pause: Option<Pause>,
-        /// How many votes are kept for the caller.
+        /// The number of votes pinned to the sender.
         votes_kept: u32,
     },
-    /// A watchdog complains.
+    /// A complaint from a witness.
     Complaint {
-        /// The lease was given back: nobody has to wait for its end.
+        /// Whether the lease was released, so that no node has to wait for it to expire.
         released: bool,
     },
-    /// A vote is given back.
+    /// The sender releases the vote that is bound to it.
     Release(Release),
-    /// Another node has given its lease back: for a voter that was not connected to it then.
+    /// Forwards another node's release to a voter that was not connected to that node at the time.
     GivenBack {
-        /// Which node.
+        /// The node that released its lease.
         node: String,
-        /// Its epoch.
+        /// The epoch of the released lease.
         epoch: u64,
     },
-    /// A node is off for certain.
+    /// A node is known to be off.
     Fenced {
-        /// Which.
+        /// The node that is off.
         node: String,
-        /// The epoch that it may have held at most.
+        /// The highest epoch that the node may have held.
         epoch: u64,
     },
-    /// An operator wants the resource on the node that says so: its primary shall hand it over.
+    /// An operator wants the resource on the sender, so the primary should hand it over.
     Fetch,
-    /// The node that says so was told to be primary, and a majority would vote for it but for the lease of the one that hears this: that shall
-    /// hand it over, unless its priority is better. To older nodes it is a [`Fetch`](Self::Fetch), which they refuse to a primary.
+    /// The sender was given the primary role, and only the receiver's lease keeps a quorum from voting for it. The
+    /// receiver should hand over unless its own priority is better. Older nodes read this as [`Fetch`](Self::Fetch),
+    /// which they refuse from a primary.
     Outranks,
 }
 
-/// The answer to a [`Said::Beat`].
+/// The reply to a [`Said::Beat`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Heard {
-    /// That of the beat.
+    /// The sequence number of the heartbeat.
     pub seq: u64,
-    /// The role of the node that answers.
+    /// The responder's role.
     pub role: Role,
-    /// Its priority.
+    /// The responder's priority.
     pub priority: i32,
-    /// What it knows of the resource on itself.
+    /// The state of the resource on the responder.
     pub state: State,
-    /// The answer to the question for a vote.
+    /// The reply to the vote request, if there was one.
     pub verdict: Option<Verdict>,
-    /// Who has its vote.
+    /// The node to which the responder's vote is bound.
     pub bound: Option<String>,
-    /// For how long.
+    /// The remaining time for which the vote is bound.
     pub bound_for: Duration,
-    /// The highest epoch that it has voted for.
+    /// The highest epoch that the responder has voted for.
     pub epoch: u64,
-    /// The digest of the voters in its configuration.
+    /// The digest of the voter set in the responder's configuration.
     pub voters: u64,
-    /// The digest of the voters that it has in force.
+    /// The digest of the responder's active voter set.
     pub in_force: u64,
-    /// The caller has asked for the resource, and does not get it: why.
+    /// Why the responder refuses the requested handover.
     pub no_fetch: Option<String>,
-    /// Its vote is kept for who has it.
+    /// Whether the responder's vote is pinned.
     pub bound_kept: bool,
-    /// Who has it has renewed it, and so holds the lease.
+    /// Whether the node that has the responder's vote has renewed it, and therefore holds the lease.
     pub bound_holds: bool,
-    /// It will be primary, or stand for the lease, as soon as it has its turn to start the resource.
+    /// Whether the responder will become primary or campaign as soon as it gets a start slot.
     pub waits_for_turn: bool,
-    /// It runs the resource by the word of an operator, without the votes for that.
+    /// Whether an operator forced the responder to run the resource without votes.
     pub is_forced: bool,
-    /// Whether the resource is paused, as it is known there.
+    /// The pause state known to the responder.
     pub pause: Option<Pause>,
-    /// Whom it misses; `None`: it is of a version that does not say so.
+    /// The nodes that the responder has lost contact with; `None` if its version does not report them.
     pub misses: Option<Vec<Missed>>,
-    /// What keeps it from its part when a primary fails.
+    /// What would keep the responder from voting or taking over if the primary failed.
     pub unfit: Unfit,
 }
 
@@ -161,7 +167,7 @@ const CMD_FENCED: u8 = 4;
 const CMD_FETCH: u8 = 5;
 
 impl Hello {
-    /// The message.
+    /// Encodes the message.
     pub fn encode(&self) -> List {
         let list = List::new()
             .with_u8("protocol_least", self.protocols.0)
@@ -175,10 +181,10 @@ impl Hello {
         with_voters(self.life.into_iter().fold(list, |list, life| list.with_u64("life", life)), &self.voters)
     }
 
-    /// Reads it.
+    /// Decodes the message.
     ///
     /// # Errors
-    /// What it lacks.
+    /// Fails if a required field is missing or invalid.
     pub fn decode(list: &List) -> Result<Self, Lacks> {
         Ok(Self {
             protocols: (u8_of(list, "protocol_least")?, u8_of(list, "protocol_most")?),
@@ -193,7 +199,7 @@ impl Hello {
         })
     }
 
-    /// The protocol that both speak.
+    /// Returns the newest protocol version that both nodes support.
     pub fn common_protocol(&self) -> Option<u8> {
         let most = self.protocols.1.min(PROTOCOLS.1);
         (most >= self.protocols.0.max(PROTOCOLS.0)).then_some(most)
@@ -201,7 +207,7 @@ impl Hello {
 }
 
 impl Welcome {
-    /// The message.
+    /// Encodes the message.
     pub fn encode(&self) -> List {
         let list = List::new()
             .with_u8("protocol", self.protocol)
@@ -210,10 +216,10 @@ impl Welcome {
         with_voters(list, &self.voters)
     }
 
-    /// Reads it.
+    /// Decodes the message.
     ///
     /// # Errors
-    /// What it lacks.
+    /// Fails if a required field is missing or invalid.
     pub fn decode(list: &List) -> Result<Self, Lacks> {
         Ok(Self {
             protocol: u8_of(list, "protocol")?,
@@ -225,7 +231,7 @@ impl Welcome {
 }
 
 impl Said {
-    /// The message.
+    /// Encodes the message.
     pub fn encode(&self) -> List {
         match self {
             Self::Beat { seq, state, voters, ask, shared, pause, votes_kept } => {
@@ -253,7 +259,8 @@ impl Said {
                 .with_u64("reserve_us", micros(release.reserve))
                 .with_u8("was_held", u8::from(release.was_held))
                 .with_some(release.successor.as_ref(), |list, node| list.with_str("successor", node)),
-            // An earlier version takes it for a release of its own sender, which has no such lease.
+            // Earlier versions read this as a release by the sender, which is harmless because the sender has no such
+            // lease.
             Self::GivenBack { node, epoch } => List::new()
                 .with_u8("cmd", CMD_RELEASE)
                 .with_u64("epoch", *epoch)
@@ -268,10 +275,11 @@ impl Said {
         }
     }
 
-    /// Reads what `node` says: it asks for itself alone, and gives back its own votes alone.
+    /// Decodes a message from `node`. Vote requests and releases are always attributed to `node`, so a peer cannot make
+    /// them in another node's name.
     ///
     /// # Errors
-    /// What it lacks.
+    /// Fails if a required field is missing or invalid.
     pub fn decode(list: &List, node: &str) -> Result<Self, Lacks> {
         match u8_of(list, "cmd")? {
             CMD_BEAT => Ok(Self::Beat {
@@ -301,9 +309,9 @@ impl Said {
     }
 }
 
-/// `None` when there are none.
+/// Reads the cluster-wide settings, or returns `None` if the message has none.
 fn shared(list: &List) -> Option<Shared> {
-    // Only the first beat of a connection has any.
+    // Fast path: most heartbeats carry no settings.
     list.str("setting0")?;
     let text = |field: &str, at: usize| list.str(&nth(field, at)).map(ToOwned::to_owned);
     let pairs = (0..MAX_SHARED).map_while(|at| text("setting", at).zip(text("value", at)));
@@ -311,17 +319,18 @@ fn shared(list: &List) -> Option<Shared> {
 }
 
 impl Heard {
-    /// It would refuse a candidate that counts the voters of this digest. One that has not read its record names none.
+    /// Whether the responder would refuse a candidate with this voter set digest. A node that has not read its vote
+    /// record reports no digest.
     pub(crate) const fn counts_others_than(&self, voters: u64) -> bool {
         self.voters != 0 && self.voters != voters
     }
 
-    /// It is primary, and runs the resource, by its own word.
+    /// Whether the responder reports that it is primary and runs the resource.
     pub(crate) fn says_it_runs(&self) -> bool {
         self.role == Role::Primary && self.state == State::Run
     }
 
-    /// The message.
+    /// Encodes the message.
     pub fn encode(&self) -> List {
         let list = List::new()
             .with_u64("seq", self.seq)
@@ -346,10 +355,10 @@ impl Heard {
             .with_some(self.verdict.as_ref(), with_verdict)
     }
 
-    /// Reads it.
+    /// Decodes the message.
     ///
     /// # Errors
-    /// What it lacks.
+    /// Fails if a required field is missing or invalid.
     pub fn decode(list: &List) -> Result<Self, Lacks> {
         let bound = list.str("bound").map(ToOwned::to_owned);
         Ok(Self {
@@ -374,7 +383,8 @@ impl Heard {
         })
     }
 
-    /// Whether a later answer says the same, but for the time that has passed: the vote that it gives, above all.
+    /// Whether `later` is equivalent to this reply apart from elapsed time, above all in the vote that it grants. A
+    /// refusal never counts as equivalent.
     pub(crate) fn is_repeated_by(&self, later: &Self) -> bool {
         let gives = |heard: &Self| heard.verdict.as_ref().map(|verdict| (verdict.refused.is_none(), verdict.kept));
         let plain = |heard: &Self| (heard.role, heard.priority, heard.state, heard.epoch, heard.voters, heard.in_force);
@@ -464,7 +474,7 @@ fn pause(list: &List) -> Result<Option<Pause>, Lacks> {
         since_unix_s: list.u64("paused_since_s").unwrap_or_default(),
         left: list.u64("pause_left_us").map(Duration::from_micros),
     });
-    // It goes into a file of lines.
+    // The name is written to a line-based file, so it must be validated.
     let node = text(list, "pause_node")?;
     if node.len() > MAX_NAME_LEN || node.contains(char::is_control) {
         return Err(Lacks::field("pause_node"));

@@ -1,6 +1,7 @@
-//! Replies to control requests, set role and status: the same on the network and on the control socket.
+//! Replies to control requests. The replies to set role and status have the same format on the network and on the
+//! control socket.
 //!
-//! Decides how what is known of resources stands in a message; never what is known, nor how a person reads it.
+//! This module defines only the encoding. Collecting and displaying the data happens elsewhere.
 
 use alloc::borrow::ToOwned;
 use alloc::format;
@@ -15,18 +16,18 @@ use super::{Lacks, error_number};
 use crate::config::MAX_NODES;
 use crate::types::{ErrorCode, Role, State};
 
-/// Further lines of a resource that are read: there are fewer. A watchdog's worker among originals reads replies from the network, and each
-/// line is looked for from the first field on.
+/// Maximum number of extra lines read per resource; real replies have fewer. The limit matters because a witness in
+/// legacy mode reads replies from the network, and each lookup scans from the first field.
 const MAX_LINES: usize = 64;
-/// What is said for a daemon that does not know a command: it answers with an error number alone.
+/// The error text for a daemon that does not know a command. Such a daemon replies with only an error number.
 const UNKNOWN_COMMAND: &str = "hastmon does not know this command: it is of another version than hastmonctl";
 
-/// An error number that stands alone, in words.
+/// Describes an error number that came without a message.
 fn failure(number: i16) -> String {
     if number == ErrorCode::NotImplemented.to_wire() { UNKNOWN_COMMAND.to_owned() } else { format!("error {number}") }
 }
 
-/// The reply to set role: the role before of each resource.
+/// The reply to set role: the previous role of each resource.
 pub type RoleReply = Reply<Role>;
 /// The reply to status.
 pub type StatusReply = Reply<ResourceStatus>;
@@ -34,16 +35,16 @@ pub type StatusReply = Reply<ResourceStatus>;
 /// The reply to a reload.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ReloadReply {
-    /// The configuration is in force: what has changed, in words.
+    /// The new configuration is in effect. The text describes the changes.
     Done(String),
-    /// Nothing has changed: why, in words that may have many lines.
+    /// Nothing has changed. The text gives the reason and may have several lines.
     Refused(String),
     /// Nothing has changed because the file has errors, with which the daemon would not start either.
     Faulty(String),
 }
 
 impl ReloadReply {
-    /// The message.
+    /// Encodes the reply.
     pub fn encode(&self) -> List {
         match self {
             Self::Done(changes) => List::new().with_str("changes", changes),
@@ -66,19 +67,20 @@ impl ReloadReply {
     }
 }
 
-/// What a daemon uses.
+/// The settings that a running daemon actually uses.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AboutReply {
-    /// Its state directory.
+    /// The daemon's state directory.
     pub statedir: String,
-    /// What runs goes on while another daemon takes its place.
+    /// Whether resources keep running while another daemon replaces this one.
     pub leaves: bool,
-    /// As which node it runs, and the [digest](crate::config::Config::digest) of its configuration; not of an earlier version.
+    /// The daemon's node name and the [digest](crate::config::Config::digest) of its configuration. Earlier versions do
+    /// not send them.
     pub runs: Option<(String, u64)>,
 }
 
 impl AboutReply {
-    /// The message.
+    /// Encodes the reply.
     pub fn encode(&self) -> List {
         let list = List::new().with_str("statedir", &self.statedir).with_u8("leaves", u8::from(self.leaves));
         list.with_some(self.runs.as_ref(), |list, (node, digest)| {
@@ -86,7 +88,7 @@ impl AboutReply {
         })
     }
 
-    /// Reads a reply. One of a daemon that does not know the command has an error number alone.
+    /// Decodes a reply. A daemon that does not know the command sends only an error number.
     pub fn decode(list: &List) -> Result<Self, Lacks> {
         let statedir = list.str("statedir").ok_or_else(|| Lacks::field("statedir"))?.to_owned();
         let node = list.str("node").map(ToOwned::to_owned);
@@ -94,15 +96,15 @@ impl AboutReply {
     }
 }
 
-/// The reply to a pause, or to the end of one.
+/// The reply to pause or resume.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PauseReply {
-    /// For each resource how it stands, in words; or what is wrong with it.
+    /// For each resource, a description of its pause state or an error message.
     pub entries: Vec<Result<String, String>>,
 }
 
 impl PauseReply {
-    /// The message.
+    /// Encodes the reply.
     pub fn encode(&self) -> List {
         let entries = self.entries.iter().enumerate();
         let list = entries.fold(List::new(), |list, (i, entry)| match entry {
@@ -112,7 +114,7 @@ impl PauseReply {
         list.with_u8("done", 1)
     }
 
-    /// Reads a reply. One of a daemon that does not know the command has an error number alone.
+    /// Decodes a reply. A daemon that does not know the command sends only an error number.
     pub fn decode(list: &List) -> Result<Self, Lacks> {
         if let Some(number) = error_number(list.fields(), "error") {
             return Ok(Self { entries: Vec::from([Err(failure(number))]) });
@@ -131,19 +133,19 @@ impl PauseReply {
 /// The reply to a switchover.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SwitchoverReply {
-    /// The resource runs there; or why it does not, in words that say where it runs now.
+    /// `Ok` if the resource runs on the target. Otherwise the reason, including where the resource runs now.
     pub outcome: Result<(), String>,
-    /// What was done, in its order, and how long each step took, to the microsecond.
+    /// The completed steps in order, each with its duration in microsecond precision.
     pub steps: Vec<(String, Duration)>,
 }
 
 impl SwitchoverReply {
-    /// It does not take place.
+    /// Creates the reply for a refused switchover.
     pub const fn refused(why: String) -> Self {
         Self { outcome: Err(why), steps: Vec::new() }
     }
 
-    /// The message.
+    /// Encodes the reply.
     pub fn encode(&self) -> List {
         let steps = self.steps.iter().enumerate().fold(List::new(), |list, (i, (step, took))| {
             let took_us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
@@ -155,7 +157,7 @@ impl SwitchoverReply {
         }
     }
 
-    /// Reads a reply. One of a daemon that does not know the command has an error number alone.
+    /// Decodes a reply. A daemon that does not know the command sends only an error number.
     pub fn decode(list: &List) -> Result<Self, Lacks> {
         let steps = (0..).map_while(|i| {
             let took = list.u64(&format!("took{i}_us"))?;
@@ -171,12 +173,12 @@ impl SwitchoverReply {
     }
 }
 
-/// The reply to explain: sentences, each under a heading; or why there are none.
+/// The reply to explain: sentences with their headings, or an error message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ExplainReply(pub Result<Vec<(String, String)>, String>);
 
 impl ExplainReply {
-    /// The message.
+    /// Encodes the reply.
     pub fn encode(&self) -> List {
         match &self.0 {
             Ok(sentences) => sentences.iter().enumerate().fold(List::new(), |list, (i, (heading, sentence))| {
@@ -186,7 +188,7 @@ impl ExplainReply {
         }
     }
 
-    /// Reads a reply. One of a daemon that does not know the command has an error number alone.
+    /// Decodes a reply. A daemon that does not know the command sends only an error number.
     pub fn decode(list: &List) -> Result<Self, Lacks> {
         let text = |name: String| list.str(&name).map(ToOwned::to_owned);
         Ok(Self(match (error_number(list.fields(), "error"), list.str("errmsg")) {
@@ -207,31 +209,31 @@ impl ExplainReply {
 /// The reply to a control request. Error numbers are those of [`crate::types::ErrorCode`], or an errno.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reply<T> {
-    /// An entry for each resource asked for.
+    /// One entry for each requested resource.
     Entries(Vec<Entry<T>>),
     /// The request as a whole failed: the error number, never 0.
     Failed(i16),
 }
 
-/// What a reply says of one resource.
+/// The part of a reply that concerns one resource.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry<T> {
-    /// Its name.
+    /// The name of the resource.
     pub resource: String,
-    /// What was asked for, or an error number, never 0.
+    /// The result, or a nonzero error number.
     pub outcome: Result<T, i16>,
 }
 
-/// What a reply can hold for each resource; the names of its fields end with the resource's number.
+/// Data that a reply can contain for each resource. Its field names end with the index of the resource.
 pub trait PerResource: Sized {
-    /// Appends the fields of resource number `i` in the original's order.
+    /// Appends the fields of resource number `i`, in the order that legacy nodes use.
     fn append_to(&self, list: List, i: usize) -> List;
     /// Reads the fields of resource number `i`.
     fn decode(fields: Fields<'_>, i: usize) -> Result<Self, Lacks>;
 }
 
 impl<T: PerResource> Entry<T> {
-    /// Appends it as resource number `i`.
+    /// Appends this entry as resource number `i`.
     pub(crate) fn append_to(&self, list: List, i: usize) -> List {
         let list = list.with_str(&format!("resource{i}"), &self.resource);
         match &self.outcome {
@@ -242,7 +244,7 @@ impl<T: PerResource> Entry<T> {
 }
 
 impl<T: PerResource> Reply<T> {
-    /// The message in the original's order.
+    /// Encodes the reply, with the field order of legacy nodes.
     pub fn encode(&self) -> List {
         let entries = match self {
             Self::Entries(entries) => entries,
@@ -251,7 +253,7 @@ impl<T: PerResource> Reply<T> {
         entries.iter().enumerate().fold(List::new(), |list, (i, entry)| entry.append_to(list, i))
     }
 
-    /// Reads a reply, up to the first number that no resource has.
+    /// Decodes a reply, up to the first missing resource number.
     pub fn decode(list: &List) -> Result<Self, Lacks> {
         if let Some(error) = error_number(list.fields(), "error") {
             return Ok(Self::Failed(error));
@@ -268,7 +270,7 @@ impl<T: PerResource> Reply<T> {
     }
 }
 
-/// The role before the request, in words.
+/// The role before the request, encoded as text.
 impl PerResource for Role {
     fn append_to(&self, list: List, i: usize) -> List {
         list.with_str(&format!("role{i}"), self.as_str())
@@ -280,54 +282,54 @@ impl PerResource for Role {
     }
 }
 
-/// What a daemon knows of one of its resources.
+/// The status of one resource on a daemon.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ResourceStatus {
     /// The script.
     pub exec: String,
-    /// After so many attempts in vain to start it, a primary gives up.
+    /// The number of failed start attempts after which a primary gives up.
     pub attempts_max: u32,
     /// The other nodes.
     pub remotes: Vec<RemoteStatus>,
-    /// The role here.
+    /// The role on this node.
     pub role: Role,
-    /// The worker's process; 0 when there is none.
+    /// The worker's process ID; 0 if there is no worker.
     pub workerpid: u32,
-    /// Complaints that count now.
+    /// The number of complaints within the complaint interval.
     pub complaints: u32,
-    /// A secondary takes over when there are more than this.
+    /// A secondary takes over after more than this many complaints.
     pub complaints_critical: u32,
-    /// How long a complaint counts. Exact to the millisecond between daemons of ours, else rounded up to seconds.
+    /// How long a complaint counts. The precision is milliseconds; legacy nodes see it rounded up to seconds.
     pub complaints_interval: Duration,
-    /// The time between heartbeats. Exact to the millisecond between daemons of ours, else rounded up to seconds.
+    /// The heartbeat interval. The precision is milliseconds; legacy nodes see it rounded up to seconds.
     pub heartbeat: Duration,
-    /// What the worker says; `None` when there is none, or it does not answer.
+    /// The worker's status; `None` if there is no worker or it does not respond.
     pub worker: Option<WorkerStatus>,
-    /// Ours: the worker has not been heard of for so long (to the millisecond) that what it said may no longer hold.
+    /// Extension: how long the worker has been silent, in millisecond precision, if its last report may be stale.
     pub stuck_for: Option<Duration>,
-    /// Ours: what else there is to say, names and values of further lines, neither with a line end in it.
+    /// Extension: extra lines as pairs of name and value. Neither contains a newline.
     pub lines: Vec<(String, String)>,
-    /// Ours: the same and more for programs, each with its type; `None` from a daemon that does not tell it.
+    /// Extension: the typed status for programs, a superset of the lines; `None` if the daemon does not send it.
     pub detail: Option<Detail>,
 }
 
-/// What is known of another node.
+/// The known status of a remote node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RemoteStatus {
-    /// Its address, as configured.
+    /// The node's address, as configured.
     pub addr: String,
-    /// From a worker: `connected` or `disconnected`; from a watchdog's worker: the remote's state in words.
+    /// `connected` or `disconnected`. A witness reports the remote node's state as text instead.
     pub state: Option<String>,
-    /// From a watchdog's worker: the remote's role in words.
+    /// The remote node's role as text. Only a witness reports it.
     pub role: Option<String>,
 }
 
-/// What a worker says of its resource.
+/// A worker's status of its resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct WorkerStatus {
-    /// The state here.
+    /// The state of the resource on this node.
     pub state: State,
-    /// Attempts to start it, in vain so far.
+    /// The number of failed start attempts so far.
     pub attempts: u32,
 }
 
@@ -354,7 +356,7 @@ impl PerResource for ResourceStatus {
         list = list.with_some(self.worker, |list, WorkerStatus { state, attempts }| {
             list.with_u8(&name("state"), state.to_wire()).with_i32(&name("attempts"), wire_count(attempts))
         });
-        // From here on our own fields, which an original ignores.
+        // The remaining fields are extensions, which legacy nodes ignore.
         for (field, span) in [("complaints_interval_ms", self.complaints_interval), ("heartbeat_ms", self.heartbeat)] {
             list = list.with_some(wire_ms(span), |list, ms| list.with_u64(&name(field), ms));
         }
@@ -419,17 +421,17 @@ fn read_span(fields: Fields<'_>, seconds: String, ms: &str) -> Result<Duration, 
     Ok(fields.u64(ms).map_or(whole, Duration::from_millis))
 }
 
-/// Counts are signed on the wire; one that does not fit is shown as the largest.
+/// Converts a count to the signed wire type, saturating at the maximum.
 fn wire_count(count: u32) -> i32 {
     i32::try_from(count).unwrap_or(i32::MAX)
 }
 
-/// Rounded up: what takes 200 ms must not read as "every 0 s".
+/// Converts to seconds, rounding up so that 200 ms is not shown as "every 0 s".
 fn wire_seconds(span: Duration) -> i32 {
     i32::try_from(span.as_nanos().div_ceil(1_000_000_000)).unwrap_or(i32::MAX)
 }
 
-/// Milliseconds, rounded up, when the seconds on the wire do not say it all.
+/// Returns the duration in milliseconds, rounded up, unless the seconds on the wire are exact.
 fn wire_ms(span: Duration) -> Option<u64> {
     let seconds = u64::try_from(wire_seconds(span)).unwrap_or(0);
     (span != Duration::from_secs(seconds))
@@ -494,7 +496,7 @@ mod tests {
         assert_eq!(StatusReply::decode(&list), Err(Lacks("attempts_max0".into())));
     }
 
-    /// It takes minutes, too, when a name is looked for from the start of the list.
+    /// This test would also take minutes if every field lookup scanned from the start of the list.
     #[test]
     fn a_reply_for_ten_thousand_resources_fits_on_the_control_socket() {
         let mut status = status(Duration::from_millis(1_500), Duration::from_millis(100));

@@ -1,6 +1,6 @@
-//! Requests: what a caller opens a connection with, on the network or on the control socket.
+//! Requests: the first message that a client sends, over the network or on the control socket.
 //!
-//! Decides what a request asks for, and what to answer to one that makes no sense; never whether the caller may ask.
+//! This module decodes requests and chooses the reply to a malformed one. Authorization happens elsewhere.
 
 use alloc::borrow::ToOwned;
 use alloc::format;
@@ -12,16 +12,17 @@ use super::signature::Signature;
 use crate::time::Duration;
 use crate::types::{ErrorCode, Role};
 
-/// Resources that one request may name. More than a node is meant for, and `all` asks for all of them at once.
+/// Maximum number of resources in one request. A node is not designed for this many, and `all` selects every resource
+/// anyway.
 pub const MAX_RESOURCES: usize = 10_000;
-/// The only name of a request that stands for every resource of the configuration.
+/// As the only name in a request, this selects every configured resource.
 pub const ALL_RESOURCES: &str = "all";
 
 const TYPE_CONTROL: u8 = 1;
 const TYPE_COMPLAINT: u8 = 2;
 const CMD_SET_ROLE: u8 = 1;
 const CMD_STATUS: u8 = 2;
-/// Ours, as the next one: an original answers it with "not implemented".
+/// This command and the following ones are extensions. Legacy nodes reply to them with "not implemented".
 const CMD_RELOAD: u8 = 3;
 const CMD_SWITCHOVER: u8 = 4;
 const CMD_PAUSE: u8 = 7;
@@ -30,83 +31,86 @@ const CMD_EXPLAIN: u8 = 16;
 const CMD_ABOUT: u8 = 17;
 const CMD_LEAVE: u8 = 18;
 
-/// What joins the two connections of a handshake: random, known to the secondary and its primary alone.
+/// A random value that links the two connections of a handshake. Only the secondary and its primary know it.
 pub type Token = [u8; 16];
 
 /// The first message of a connection.
 #[derive(Clone, Debug, PartialEq, Eq, strum::IntoStaticStr)]
 #[strum(serialize_all = "lowercase")]
 pub enum Request {
-    /// A primary's first step. Answered with a token or a refusal.
+    /// The first step of a primary's handshake. The reply is a token or a refusal.
     Handshake {
-        /// The resource that the caller is primary for.
+        /// The resource for which the sender is primary.
         resource: String,
-        /// The caller's priority; 0 when it sent none.
+        /// The sender's priority; 0 if it sent none.
         priority: i32,
     },
-    /// A primary's second step, on another connection.
+    /// The second step of a primary's handshake, on a separate connection.
     HandshakeToken {
-        /// The resource that the caller is primary for.
+        /// The resource for which the sender is primary.
         resource: String,
-        /// As given in the first step.
+        /// The token received in the first step.
         token: Token,
-        /// Always 0 from an original; 0 when it sent none.
+        /// Always 0 from a legacy node; also 0 if the field is missing.
         resuid: u64,
     },
-    /// A watchdog sees no primary run the resource. Not answered.
+    /// A witness sees no primary running the resource. There is no reply.
     Complaint {
         /// The resource that does not run.
         resource: String,
     },
-    /// Take a role. Answered with the roles before.
+    /// Sets a role. The reply contains the previous roles.
     SetRole {
-        /// The role to take.
+        /// The new role.
         role: Role,
-        /// One at least; may be [`ALL_RESOURCES`].
+        /// At least one resource name; may be [`ALL_RESOURCES`].
         resources: Vec<String>,
-        /// Ours: be primary without a majority, on the operator's word that no other node runs the resource.
+        /// Extension: become primary without a quorum, because the operator asserts that no other node runs the
+        /// resource.
         force: bool,
     },
-    /// Hand a resource that runs here to another node. Ours, and for the control socket alone.
+    /// Hands a resource that runs here over to another node. An extension, for the control socket only.
     Switchover {
         /// The resource.
         resource: String,
-        /// The node that is to run it; `None`: the best of those that are ready.
+        /// The target node; `None` selects the best node that is ready.
         to: Option<String>,
     },
-    /// Why does this resource run where it runs? Ours, and for the control socket alone.
+    /// Asks why a resource runs where it does. An extension, for the control socket only.
     Explain {
         /// The resource.
         resource: String,
     },
-    /// Start, stop and take over nothing any more, in the whole cluster. Ours, and for the control socket alone.
+    /// Suspends starts, stops and takeovers in the whole cluster. An extension, for the control socket only.
     Pause {
-        /// One at least; may be [`ALL_RESOURCES`].
+        /// At least one resource name; may be [`ALL_RESOURCES`].
         resources: Vec<String>,
         /// The operator.
         by: String,
-        /// For how long, to the millisecond; `None`: until it is resumed.
+        /// The length of the pause, in millisecond precision; `None` means until it is resumed.
         span: Option<Duration>,
     },
-    /// The end of that. Ours, and for the control socket alone.
+    /// Ends a pause. An extension, for the control socket only.
     Resume {
-        /// One at least; may be [`ALL_RESOURCES`].
+        /// At least one resource name; may be [`ALL_RESOURCES`].
         resources: Vec<String>,
     },
-    /// Read the configuration again. Ours, and for the control socket alone.
+    /// Reloads the configuration. An extension, for the control socket only.
     Reload,
-    /// What does this daemon use, whatever the configuration says? Ours, and for the control socket alone.
+    /// Asks for the settings that the daemon actually uses, which may differ from the configuration. An extension, for
+    /// the control socket only.
     About,
-    /// End, and leave running what runs: another daemon follows. The end of the connection is the answer. Ours, and for the control socket alone.
+    /// Makes the daemon exit and leave its resources running for the next daemon. Closing the connection is the reply.
+    /// An extension, for the control socket only.
     Leave,
-    /// What is known? Also a watchdog's poll.
+    /// Asks for the status of resources. Witnesses also use this request to poll.
     Status {
-        /// One at least; may be [`ALL_RESOURCES`].
+        /// At least one resource name; may be [`ALL_RESOURCES`].
         resources: Vec<String>,
     },
 }
 
-/// Where a request travels: the original orders its fields differently.
+/// The transport of a request. Legacy nodes order the fields differently for each.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Via<'a> {
     /// From hastmonctl to its own daemon.
@@ -115,37 +119,37 @@ pub enum Via<'a> {
     Network(Option<&'a Signature>),
 }
 
-/// A list that is no request.
+/// Why a list is not a valid request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RequestError {
-    /// A handshake or complaint about nothing.
+    /// A handshake or complaint names no resource.
     #[error("the request names no resource")]
     NoResource,
-    /// Neither control nor complaint.
+    /// The type is neither control nor complaint.
     #[error("the request has the unknown type {0}")]
     UnknownType(u8),
-    /// A token of another length.
+    /// The token has the wrong length.
     #[error("the request has a token of {0} bytes")]
     TokenSize(usize),
-    /// A control request that does not say what to do.
+    /// A control request has no command.
     #[error("the control request has no command")]
     NoCommand,
-    /// A control request for something else.
+    /// A control request has an unknown command.
     #[error("the control request has the unknown command {0}")]
     UnknownCommand(u8),
-    /// A control request about nothing.
+    /// A control request names no resource.
     #[error("the control request names no resource")]
     NoResources,
-    /// More than [`MAX_RESOURCES`].
+    /// A control request names more than [`MAX_RESOURCES`] resources.
     #[error("the control request names more than {MAX_RESOURCES} resources")]
     TooManyResources,
-    /// Set role without a role, or with a number that stands for none.
+    /// A set role request has no role, or an unknown role number.
     #[error("the control request asks for a role that does not exist")]
     NotARole,
 }
 
 impl RequestError {
-    /// What the caller gets to know before the connection is closed. `None`: nothing, as from an original.
+    /// Returns the error code to send before closing the connection. `None` means no reply, which matches legacy nodes.
     pub const fn answer(self) -> Option<ErrorCode> {
         match self {
             Self::NoResource | Self::UnknownType(_) | Self::TokenSize(_) => None,
@@ -156,7 +160,8 @@ impl RequestError {
 }
 
 impl Request {
-    /// The message in the original's order: the handshake's first step is signed at its end, all others at their start.
+    /// Encodes the request with the field order of legacy nodes. The signature comes last in the first handshake step,
+    /// and first in all other requests.
     pub fn encode(&self, via: Via<'_>) -> List {
         match self {
             Self::Handshake { resource, priority } => {
@@ -190,7 +195,7 @@ impl Request {
         }
     }
 
-    /// Reads a request. Its signature, if any, is for [`Signature::decode`].
+    /// Decodes a request. Use [`Signature::decode`] to read its signature, if any.
     pub fn decode(list: &List) -> Result<Self, RequestError> {
         match list.u8("type") {
             Some(TYPE_CONTROL) => decode_control(list),
@@ -247,7 +252,7 @@ fn decode_control(list: &List) -> Result<Request, RequestError> {
     })
 }
 
-/// The resources that a request is about: one at least.
+/// Decodes the resource names of a request. There must be at least one.
 fn decode_resources(list: &List) -> Result<Vec<String>, RequestError> {
     let named = list.numbered("resource");
     match named.len() {
@@ -371,7 +376,7 @@ mod tests {
             }
         }
 
-        /// The names of requests with values of the right and of the wrong type.
+        /// Combines the field names of requests with values of the right and the wrong type.
         #[test]
         fn any_list_gives_a_request_or_an_error(pairs in many((0..11_usize, 0..4_u8, 0..5_u8), 0..8)) {
             const NAMES: [&str; 11] = [

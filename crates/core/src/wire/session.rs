@@ -1,6 +1,7 @@
-//! A primary and a secondary that are connected: what they say after the request, and the refusals of a handshake.
+//! Protocol 0: the messages between a connected primary and secondary after the initial request, and the refusals of a
+//! handshake.
 //!
-//! Decides what a message of a session says; never which one is due, nor on which of the two connections.
+//! This module defines the format, not when to send a message or on which of the two connections.
 
 use alloc::string::{String, ToString};
 
@@ -12,7 +13,7 @@ use crate::types::{Role, State};
 
 const CMD_STATE: u8 = 1;
 
-/// From the primary at every heartbeat.
+/// The message that the primary sends at every heartbeat.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Heartbeat {
     /// The primary's state of the resource.
@@ -22,7 +23,7 @@ pub struct Heartbeat {
 }
 
 impl Heartbeat {
-    /// The message in the original's order.
+    /// Encodes the message with the field order of legacy nodes.
     pub fn encode(&self) -> List {
         List::new().with_u8("cmd", CMD_STATE).with_u8("state", self.state.to_wire()).with_u64("seq", self.seq)
     }
@@ -36,32 +37,32 @@ impl Heartbeat {
     }
 }
 
-/// From the secondary (or who was taken for one), on either connection.
+/// A reply from the secondary, or from a node that the primary took for one, on either connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Answer {
-    /// The first step is accepted.
+    /// The first handshake step is accepted.
     Token(Token),
-    /// The second step is accepted.
+    /// The second handshake step is accepted.
     Resuid(u64),
-    /// To a heartbeat.
+    /// The reply to a heartbeat.
     Heartbeat {
-        /// That of the heartbeat.
+        /// The sequence number of the heartbeat.
         seq: u64,
         /// The secondary's state of the resource, or an error number.
         state: Result<State, i16>,
     },
     /// A step of the handshake is refused; see [`Refusal`].
     Refused {
-        /// For the log.
+        /// The error message, for the log.
         errmsg: String,
-        /// Of the refusing node when it is a primary of higher priority: the caller gives up its role.
-        /// An original that is the caller takes 0 for none, and goes on.
+        /// The priority of the refusing node, if it is a primary with a better priority. The connecting node then gives
+        /// up its role. A legacy node treats 0 as absent and stays primary.
         priority: Option<i32>,
     },
 }
 
 impl Answer {
-    /// The message in the original's order.
+    /// Encodes the message with the field order of legacy nodes.
     pub fn encode(&self) -> List {
         match self {
             Self::Token(token) => List::new().with_u8s("token", token),
@@ -80,7 +81,7 @@ impl Answer {
         }
     }
 
-    /// Reads an answer. A refusal is one whatever else stands beside it.
+    /// Decodes a reply. A message with an error text is a refusal, whatever other fields it has.
     pub fn decode(list: &List) -> Result<Self, Lacks> {
         if let Some(errmsg) = list.str("errmsg") {
             return Ok(Self::Refused { errmsg: errmsg.into(), priority: list.i32("priority") });
@@ -100,16 +101,17 @@ impl Answer {
     }
 }
 
-/// Why a handshake is refused. The first four texts are the original's, with its spelling: its users grep for them.
+/// Why a handshake is refused. The first four texts are those of hastmon 0.3, including its spelling, because users
+/// grep for them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
-    /// The resource is in another role here.
+    /// This node is not secondary for the resource.
     #[error("Remote node acts as {0} for the resource and not as secondary.")]
     ActsAs(
-        /// That role.
+        /// This node's role.
         Role,
     ),
-    /// This node is the better primary.
+    /// This node is primary and has a better priority.
     #[error("Remote node acts as primary with higher priority (prioty number {0}).")]
     HigherPriority(
         /// The priority of this node.
@@ -118,19 +120,19 @@ pub enum Refusal {
     /// The configuration has no such resource.
     #[error("Resource not configured.")]
     NotConfigured,
-    /// The caller is a friend, but no `remote` of the resource.
+    /// The peer is a friend, but not a `remote` of the resource.
     #[error("No access to the resource.")]
     NoAccess,
-    /// No first step is waiting for a second with this token.
+    /// No pending handshake has this token.
     #[error("Token is wrong or no longer valid: begin the handshake anew.")]
     WrongToken,
-    /// Too many handshakes for the resource are half done, or its worker is being started again.
+    /// Too many handshakes for the resource are pending, or its worker is being restarted.
     #[error("{}", super::sentences::BUSY)]
     Busy,
     /// The resource has a key here, and the request has no signature.
     #[error("Request is not signed: give both nodes the same key (algorithm and secret).")]
     NotSigned,
-    /// The request has a signature, and it is not accepted.
+    /// The request has an invalid signature.
     #[error(transparent)]
     Signature(#[from] SignatureError),
 }

@@ -1,7 +1,9 @@
 //! The signature of protocol 0: `now` and `auth_hash` in the first message of a connection.
 //!
-//! Decides whether a signature was made with the secret, for this connection, about now; never what it allows.
-//! It covers no other field and can be replayed within its time: it is here for originals, and worth no more than that.
+//! This module verifies that a signature was made with the secret, for this connection, and recently. Authorization
+//! happens elsewhere.
+//! The signature covers no other field and can be replayed while it is valid. It is weak and exists only for
+//! compatibility with legacy nodes.
 
 use alloc::format;
 use alloc::string::{String, ToString};
@@ -18,10 +20,11 @@ use subtle::ConstantTimeEq;
 
 use super::nv::List;
 
-/// How far the clocks of two nodes may differ, in seconds. The original's number: it bounds a replay, too.
+/// Maximum clock difference between two nodes, in seconds, as in hastmon 0.3. It also limits the window for replays.
 pub const MAX_CLOCK_SKEW_S: u64 = 10;
 
-/// The hash of a `key`. None of them is broken in a way that matters here; none makes a MAC of this construction.
+/// The hash algorithm of a `key`. None is broken in a way that matters here, but none makes this construction a proper
+/// MAC.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, strum::Display, strum::IntoStaticStr)]
 #[serde(rename_all = "UPPERCASE")]
 #[strum(serialize_all = "UPPERCASE")]
@@ -46,7 +49,7 @@ impl Algorithm {
     }
 }
 
-/// A word that is no algorithm.
+/// Error: the name is not a known algorithm.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("not an algorithm: MD5, SHA1, SHA256 or RIPEMD160")]
 pub struct NotAnAlgorithm;
@@ -59,30 +62,30 @@ impl FromStr for Algorithm {
     }
 }
 
-/// The signature as it stands in a message.
+/// The signature fields of a message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Signature {
-    /// When it was made: seconds since 1970 on the signer's clock.
+    /// The signing time, in seconds since 1970 on the signer's clock.
     pub now_s: u64,
     /// The hash.
     pub auth_hash: Vec<u8>,
 }
 
-/// A signature that is not accepted. The text goes to the log here and, as a refusal, to the log of the peer.
+/// Why a signature is rejected. The text is logged locally and is also sent as a refusal, which the peer logs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SignatureError {
-    /// Made with another secret or algorithm, or for another connection.
+    /// The signature was made with another secret or algorithm, or for another connection.
     #[error(
         "Wrong signature: give both nodes the same key (algorithm and secret), and no address translation between them."
     )]
     Mismatch,
-    /// Right, but made too long ago by our clock.
+    /// The hash is correct, but the signature is too old by the local clock.
     #[error("Signature is {0} s old, {MAX_CLOCK_SKEW_S} s are allowed: set the clocks of both nodes.")]
     TooOld(
         /// Age in seconds.
         u64,
     ),
-    /// Right, but made too far in the future of our clock.
+    /// The hash is correct, but the signature is too far in the future by the local clock.
     #[error("Signature is from {0} s in the future, {MAX_CLOCK_SKEW_S} s are allowed: set the clocks of both nodes.")]
     TooNew(
         /// Distance in seconds.
@@ -96,7 +99,7 @@ impl Signature {
         Self { now_s, auth_hash: auth_hash(algorithm, secret, now_s, client, server) }
     }
 
-    /// The signature in a message; `None` when there is none, or only half of one.
+    /// Reads the signature of a message. Returns `None` if either field is missing.
     pub fn decode(list: &List) -> Option<Self> {
         Some(Self { now_s: list.u64("now")?, auth_hash: list.u8s("auth_hash")?.into() })
     }
@@ -106,8 +109,9 @@ impl Signature {
         list.with_u64("now", self.now_s).with_u8s("auth_hash", &self.auth_hash)
     }
 
-    /// Is this a signature with the secret, for this connection, made about now? `our_now_s`: seconds since 1970.
-    /// The hash is judged first: what a right one says about the clocks is true.
+    /// Verifies that the signature was made with the secret, for this connection, and recently. `our_now_s` is in
+    /// seconds since 1970.
+    /// The hash is checked first, so that a clock error is reported only for an authentic timestamp.
     pub fn verify(
         &self,
         algorithm: Algorithm,
@@ -145,7 +149,8 @@ fn hash<D: Digest>(public: &str, secret: &[u8]) -> Vec<u8> {
     D::new().chain_update(public).chain_update(secret).finalize().to_vec()
 }
 
-/// `tcp4://IP:PORT`, or `tcp6://[IP]:PORT` without a scope. An IPv4 address is one also when an IPv6 socket names it.
+/// Formats an address as `tcp4://IP:PORT`, or as `tcp6://[IP]:PORT` without a scope. An IPv4-mapped IPv6 address is
+/// formatted as IPv4.
 fn address_text(address: SocketAddr) -> String {
     let address = SocketAddr::new(address.ip().to_canonical(), address.port());
     let scheme = if address.is_ipv4() { "tcp4" } else { "tcp6" };

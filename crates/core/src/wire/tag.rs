@@ -1,12 +1,15 @@
-//! The tag of a first message of protocol 1: by it a node shows that it has the key before it is answered. An answer would let its caller guess the
-//! secret at home, so who calls from an address that is not in the file gets none without.
+//! The authentication tag of a protocol 1 first message, with which a node proves that it has the key before it gets a
+//! reply. A reply would allow offline guessing of the secret, so a client at an unconfigured address gets none without
+//! a tag.
 //!
-//! Decides how it stands in a message, whether it is right, and whether it is new; never what it allows. It is HMAC-SHA256 under the secret, of all other
-//! pairs: node, resource, and the Noise message with its fresh public key. Whoever reads it can guess the secret as well, so it is sent only when a call
-//! without it has failed.
+//! This module encodes tags, verifies them and detects replays. Authorization happens elsewhere. The tag is an
+//! HMAC-SHA256, keyed with the secret, of all other pairs: node, resource, and the Noise message with its fresh public
+//! key. An eavesdropper can also test guessed secrets against the tag, so it is sent only after a connection without it
+//! has failed.
 //!
-//! It is a second pair of the name `noise`, and the last of the message. All versions leave each pair of that name out of the prologue, and read the first
-//! one alone: under any other name the Noise message would depend on the tag that depends on it.
+//! The tag is a second pair named `noise`, and the last pair of the message. All versions exclude every pair with that
+//! name from the prologue and read only the first one. Under any other name, the Noise message and the tag would depend
+//! on each other.
 
 use alloc::collections::{BTreeSet, VecDeque};
 use alloc::string::String;
@@ -19,32 +22,32 @@ use subtle::ConstantTimeEq;
 use super::nv::{List, Value};
 use crate::config::{Address, Key};
 
-/// The field of a Noise message.
+/// The name of the field that carries a Noise message.
 pub const NOISE: &str = "noise";
-/// The field of a refusal that a tag would have prevented.
+/// The field that marks a refusal which a tag would have prevented.
 const WANTED: &str = "tag_wanted";
-/// The field of a hello that says where its own file has its node.
+/// The field of a hello that lists the sender's addresses according to its own configuration.
 const CALLED: &str = "called";
-/// Stands before what is covered, so that nothing else that is made of the secret can serve as a tag.
+/// A domain separation prefix, so that no other value derived from the secret can serve as a tag.
 const PURPOSE: &[u8] = b"hastmon protocol 1 first message";
-/// Bytes of the tag of one secret. While a secret is being changed there are two.
+/// The size of one tag in bytes. While the secret is being changed, a message has two tags.
 const SIZE: usize = 32;
-/// Messages that are remembered: those of a thousand resources, from four nodes over two networks, twice. About half a MiB, and only nodes that have the key
-/// can fill it.
+/// Maximum number of messages stored for replay detection: twice those of a thousand resources from four nodes over two
+/// networks. This takes about half a MiB, and only nodes that have the key can fill it.
 const MAX_SEEN: usize = 16_384;
 
-/// What the first message of a caller at an unknown address shows.
+/// The result of checking the first message from an unknown address.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Shown {
-    /// It is this node of the resource, and has the key.
+    /// The sender is the named node of the resource and has the key.
     Key(String),
-    /// It calls as a node with a key does at its first attempt: if it is one, it is back at once with a tag.
+    /// The message looks like the first attempt of a node with a key. A real node will reconnect at once with a tag.
     NoTagYet,
-    /// It is a stranger.
+    /// The sender is unauthenticated.
     Nothing,
 }
 
-/// Adds the tag to a first message that has its Noise message.
+/// Adds the tag to a first message that already contains its Noise message.
 #[must_use]
 pub fn add(first: List, key: &Key) -> List {
     let covered = first.encode();
@@ -53,14 +56,15 @@ pub fn add(first: List, key: &Key) -> List {
     first.with_u8s(NOISE, &tags)
 }
 
-/// Adds to a hello where its own file has its node. Name and key are those of a host that was replaced, too: this tells it from its successor.
+/// Adds the sender's own configured addresses to a hello. They distinguish a replaced host from its successor, which
+/// has the same name and key.
 #[must_use]
 pub fn with_called(hello: List, called: &[Address]) -> List {
     let places: Vec<String> = called.iter().flat_map(Address::ways).map(Address::place).collect();
     hello.with_str(CALLED, &places.join(","))
 }
 
-/// Whether the file of a caller has its node at this address.
+/// Whether the sender's own configuration lists the sender at this address.
 pub(crate) fn is_called_at(hello: &List, address: &Address) -> bool {
     let places = hello.str(CALLED).unwrap_or_default();
     address.ways().map(Address::place).any(|place| places.split(',').any(|said| said == place))
@@ -71,7 +75,8 @@ pub(crate) fn is_missing(first: &List) -> bool {
     first.pairs().filter(|(name, _)| *name == NOISE).count() == 1
 }
 
-/// Names a first message whose tag was made with one of the secrets; `None`: it was not.
+/// Verifies the tag against each secret. Returns an ID of the message for replay detection, or `None` if the tag is
+/// invalid.
 pub(crate) fn verify(first: &List, key: &Key) -> Option<u64> {
     let (NOISE, Value::U8s(tags)) = first.pairs().last()? else { return None };
     let others = first.pairs().take(first.pairs().len() - 1);
@@ -85,31 +90,32 @@ pub(crate) fn verify(first: &List, key: &Key) -> Option<u64> {
         let expected = hmac(secret.as_bytes(), &[PURPOSE, &covered])?;
         tags.chunks(SIZE).for_each(|tag| is_right |= tag.ct_eq(&expected));
     }
-    // Not by its tags: of two anybody can change the order, or leave one out.
+    // The ID must not depend on the tags, because an attacker could swap two tags or omit one.
     let name = || Sha256::digest(&covered).first_chunk().copied().map(u64::from_le_bytes);
     bool::from(is_right).then(name)?
 }
 
-/// Adds to a refusal that the caller may try again with a tag.
+/// Marks a refusal to indicate that the client may retry with a tag.
 pub(crate) fn ask_for(refusal: List) -> List {
     refusal.with_flag(WANTED, true)
 }
 
-/// Whether a refusal says so.
+/// Whether a refusal invites a retry with a tag.
 pub fn is_asked_for(refusal: &List) -> bool {
     refusal.flag(WANTED)
 }
 
-/// The latest first messages whose tags were right: each is good once, so that a recording is worth nothing.
+/// The IDs of the latest first messages with valid tags. Each message is accepted only once, so a recording cannot be
+/// replayed.
 #[derive(Debug, Default)]
 pub struct Seen {
     all: BTreeSet<u64>,
-    /// The same, the oldest first.
+    /// The same IDs, oldest first.
     order: VecDeque<u64>,
 }
 
 impl Seen {
-    /// Whether it comes for the first time.
+    /// Records the ID and returns whether it was new.
     pub(crate) fn is_new(&mut self, name: u64) -> bool {
         if !self.all.insert(name) {
             return false;
@@ -124,7 +130,7 @@ impl Seen {
 
 /// HMAC-SHA256 (RFC 2104).
 fn hmac(secret: &[u8], parts: &[&[u8]]) -> Option<[u8; SIZE]> {
-    // It takes a key of any length.
+    // HMAC accepts a key of any length, so this cannot fail.
     let mac = Hmac::<Sha256>::new_from_slice(secret).ok()?;
     Some(parts.iter().fold(mac, Mac::chain_update).finalize().into_bytes().into())
 }

@@ -1,65 +1,66 @@
-//! What makes several connections one link: fields that stand beside those of the other messages of protocol 1, and that older nodes ignore.
-//! Decides how they stand in a message; never what follows from them.
+//! The fields that combine several connections into one multipath link. They are added to other protocol 1 messages,
+//! and older nodes ignore them. This module defines only their encoding.
 
 use super::Lacks;
 use super::nv::List;
 
-/// Beside the fields of a first message: which of several ways of one link this is.
+/// Fields of a first message that identify the connection as one path of a link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Way {
-    /// The link, by a number that the caller has drawn.
+    /// The link's ID, chosen at random by the connecting node.
     pub link: u64,
-    /// Which of the addresses that were called.
+    /// The index of this path among the addresses being connected to.
     pub number: u8,
-    /// The link is up by another way: who does not know it shall say so, and not begin a new one.
+    /// Whether the link is already up over another path. A receiver that does not know the link must then report that
+    /// instead of starting a new one.
     pub joins: bool,
 }
 
 impl Way {
-    /// Adds it to a first message.
+    /// Adds these fields to a first message.
     #[must_use]
     pub fn add_to(self, hello: List) -> List {
         hello.with_u64("link", self.link).with_u8("way", self.number).with_flag("joins", self.joins)
     }
 
-    /// That of a first message; `None`: it has one way, as all of older nodes have.
+    /// Reads the fields from a first message. Returns `None` for a single-path link, which is all that older nodes use.
     pub fn of(hello: &List) -> Option<Self> {
         Some(Self { link: hello.u64("link")?, number: hello.u8("way")?, joins: hello.flag("joins") })
     }
 
-    /// Adds to the answer of a first message that the link may have several ways.
+    /// Marks the reply to a first message to indicate that the link may have several paths.
     #[must_use]
     pub fn welcome(answer: List) -> List {
         answer.with_u8("ways", 1)
     }
 
-    /// Whether an answer says so. A node of an earlier version does not: it is spoken to over one.
+    /// Whether the reply allows several paths. Earlier versions do not, so they are reached over a single path.
     pub fn is_welcome(answer: &List) -> bool {
         answer.flag("ways")
     }
 }
 
-/// Beside the fields of each later message: where it belongs, and what has come of the other side's.
+/// Fields of every later message: its sequence number, and the acknowledgement of the peer's messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Place {
-    /// Counts from 1 in each direction of a link; `None`: the message says nothing else.
+    /// The sequence number, counted from 1 in each direction of a link; `None` for a pure acknowledgement.
     pub number: Option<u64>,
-    /// Everything up to this number has come.
+    /// All messages up to this number have been received.
     pub heard: u64,
 }
 
 impl Place {
-    /// Adds it to a message.
+    /// Adds these fields to a message.
     #[must_use]
     pub fn add_to(self, message: List) -> List {
         let list = message.with_u64("link_heard", self.heard);
         list.with_some(self.number, |list, number| list.with_u64("link_number", number))
     }
 
-    /// That of a message.
+    /// Reads the fields from a message.
     ///
     /// # Errors
-    /// It has none.
+    /// Fails if the message has no acknowledgement field.
     pub fn of(message: &List) -> Result<Self, Lacks> {
         let heard = message.u64("link_heard").ok_or_else(|| Lacks::field("link_heard"))?;
         Ok(Self { number: message.u64("link_number"), heard })

@@ -1,5 +1,5 @@
-//! What the model check must find: the world with one rule of the voter, of the holder or of their surroundings broken. The real voter and claim
-//! are led astray from outside, so that nothing in them has to know of it.
+//! Flaws that the model check must detect: each breaks one rule of the voter, the holder or their environment. They are
+//! injected from outside, so the real voter and claim need no code for them.
 
 use hastmon_core::lease::claim::Claim;
 use hastmon_core::lease::record::Record;
@@ -12,39 +12,39 @@ use crate::world::voters;
 /// A broken rule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Flaw {
-    /// The vote goes to whoever asks.
+    /// The vote is granted to any requester, even while it is bound.
     VotesWhileBound,
-    /// A vote binds for the hold alone.
+    /// A vote is bound only for the hold, without the drift.
     BindsWithoutDrift,
-    /// After a restart the record says who had the vote, and binds nobody.
+    /// After a restart, the recorded vote is not bound.
     ForgetsTheVoteAtRestart,
     /// A voter that finds no record votes at once.
     VotesWithoutRecord,
     /// The epoch need not be above the highest seen.
     VotesForOldEpochs,
-    /// The vote leaves the node although it could not be written.
+    /// The vote is granted although it could not be written.
     VotesUnwritten,
-    /// The vote that could not be written is given at the next renewal.
+    /// A vote that could not be written is granted at the next renewal.
     RenewsWhatIsNotWritten,
     /// A renewal may bind for longer than was recorded.
     HoldGrows,
-    /// Anybody frees the vote.
+    /// A release from any node frees the vote.
     ReleasedByAnybody,
     /// A release frees leases that were won after it.
     OldReleaseFreesNewLease,
     /// A renewal that comes after the release is accepted.
     RenewsAfterRelease,
-    /// Anybody may have the vote that is kept for a successor.
+    /// Any node may get a vote that is reserved for a successor.
     IgnoresTheSuccessor,
     /// One vote is enough.
     OneVoteWins,
-    /// The lease runs from the answer instead of the question.
+    /// The lease counts from the reply instead of the request.
     CountsFromTheAnswer,
-    /// New terms are in force without a new epoch.
+    /// New terms take effect without a new epoch.
     NewTermsAtOnce,
-    /// `stop` takes longer than its budget, and nobody is told.
+    /// `stop` takes longer than its budget, and nobody is informed.
     StopsTooSlowly,
-    /// The votes are given back before `stop` is done.
+    /// The votes are released before `stop` has finished.
     ReleasesBeforeItHasStopped,
 }
 
@@ -72,7 +72,7 @@ impl Flaw {
         record
     }
 
-    /// What the voter is made to forget, and what it hears.
+    /// Applies the flaw before a request: may reset the voter, and returns the request that the voter receives.
     pub(crate) fn before_ask(flaw: Option<Self>, voter: &mut Voter, now: Instant, from: &str, ask: &Ask) -> Ask {
         let bound = voter.bound(now).map(|bound| (bound.holder.to_owned(), bound.epoch));
         let free = |epoch| {

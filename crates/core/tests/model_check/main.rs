@@ -1,6 +1,8 @@
-//! An exhaustive search through small clusters for two primaries: three voters, and everything that may befall messages, clocks, disks and power.
-//! It drives the voter and the claim of the daemon themselves. `cargo test` searches small spaces; `cargo test --release --test
-//! model_check -- --ignored --test-threads 1` larger ones. What each world may see is in [`world`]; each broken rule that the search must find is in [`flaws`].
+//! An exhaustive search of small clusters for a state with two primaries: three voters, with faults of messages,
+//! clocks, disks and power. The search drives the daemon's real voter and claim.
+//!
+//! `cargo test` searches small state spaces, and `cargo test --release --test model_check -- --ignored --test-threads
+//! 1` larger ones. [`world`] defines what can happen, and [`flaws`] lists the broken rules that the search must detect.
 
 #![cfg(test)]
 
@@ -17,7 +19,7 @@ const ONE_PRIMARY: &str = "never two primaries";
 const EPOCHS_GROW: &str = "each lease has an epoch above all before it";
 const WINS: &str = "a lease is won";
 
-/// Two candidates, the first of them with a slow clock: the case with no margin.
+/// The base scenario: two candidates, the first with a slow clock. This is the case with no margin.
 const NOTHING_ELSE: Bounds = Bounds {
     is_held: false,
     candidates: 2,
@@ -40,7 +42,7 @@ const ALL_SPEEDS: &[[u64; 3]] = &[
     [FAST, FAST, FAST],
 ];
 
-/// Says it even when the test passes.
+/// Prints a line even if the test passes.
 fn say(line: &str) {
     writeln!(std::io::stderr(), "{line}").unwrap();
 }
@@ -49,7 +51,7 @@ fn search(name: &str, bounds: Bounds) {
     let checker = Lab { bounds, flaw: None }.checker().spawn_bfs().join();
     say(&format!("{name}: {} states, depth {}", checker.unique_state_count(), checker.max_depth()));
     let found = checker.discoveries();
-    // Who has lost its record does not know which epochs it has seen.
+    // A voter that has lost its record does not know which epochs it has seen, so epochs are not checked then.
     for rule in [ONE_PRIMARY, EPOCHS_GROW].into_iter().take(if bounds.losses > 0 { 1 } else { 2 }) {
         assert!(!found.contains_key(rule), "{name}: not {rule}: {}", found[rule]);
     }
@@ -121,7 +123,7 @@ fn a_reload_at_any_moment() {
     search("a reload at any moment", Bounds { reloads: 1, horizon: 450, ..NOTHING_ELSE });
 }
 
-/// Searches the world with a broken rule until something is found.
+/// Searches the model with one broken rule, and returns the first property that is violated.
 fn find(flaw: Flaw, bounds: Bounds) -> Option<&'static str> {
     let lab = Lab { bounds, flaw: Some(flaw) };
     let checker = lab.checker().finish_when(HasDiscoveries::AnyFailures).spawn_bfs().join();
@@ -180,8 +182,8 @@ fn a_hold_that_grows_is_found() {
     assert_eq!(find(Flaw::HoldGrows, bounds), Some(ONE_PRIMARY));
 }
 
-/// A late renewal binds the vote to a node that counts no answer any more, and a successor is one candidate among others: both rules are there so that
-/// the resource is soon up again, not for safety.
+/// These two rules only speed up recovery and are not needed for safety. A late renewal binds the vote to a node that
+/// no longer counts replies, and a successor is just one candidate among others.
 #[test]
 fn rules_that_are_there_for_speed_cannot_lead_to_two_primaries() {
     let at_once = Bounds { horizon: 0, rounds: 3, ..NOTHING_ELSE };

@@ -1,18 +1,20 @@
-//! A world of three nodes for the model check: what can happen in it, and what follows. The votes are given and counted by the real [`Voter`]
-//! and [`Claim`]; the world moves messages, time, disks and power. [`crate::flaws`] breaks one rule at a time.
+//! The three-node model for the model check: its actions and their effects. The real [`Voter`] and [`Claim`] grant and
+//! count the votes; the model supplies messages, time, disks and power. [`crate::flaws`] breaks one rule at a time.
 //!
-//! **Time.** A unit of true time is long for one clock and short for another: a slow clock counts 100 nanoseconds in it, a fast one 101, which
-//! is all that the lease allows for. Hence everything is a whole number: a hold of h units that a slow holder counts ends for a
-//! fast voter after exactly h units, too, which is the case with no margin at all. A lease is some hundred units long, so one per cent of it is
-//! more than one unit, and leaving the drift out makes a difference that can be seen. Time goes on to the next moment at which a vote, a
-//! lease or a stop ends, or by a step of a heartbeat, whichever the search likes; a message may be heard at any of these moments.
-//! Each clock has its own origin: moments of different nodes have nothing in common.
+//! **Time.** In one unit of real time, a slow clock counts 100 nanoseconds and a fast one 101, which is the full drift
+//! that the lease allows. All times are therefore whole numbers: a hold of h units on a slow holder also ends after
+//! exactly h units on a fast voter, which is the case with no margin. A lease is a few hundred units long, so one
+//! percent of it is more than one unit, and omitting the drift has a visible effect. Time advances to the next moment
+//! at which a vote expires, or to the next heartbeat step. A message may be delivered at any of these moments. Each
+//! clock has its own origin, so times of different nodes are not comparable.
 //!
-//! **Messages** are a set: heard in any order, at any later time, or never, which is how one is lost. A copy may be kept: it is heard again.
-//! Answers die with the process that asked (they belong to its connection), questions and releases do not.
+//! **Messages** form a set. They are delivered in any order, at any later time, or never, which models loss. A message
+//! may be duplicated and delivered again. Replies are lost when the requesting process dies, because they belong to its
+//! connection; requests and releases are not.
 //!
-//! **Running.** A node may run the resource from the moment it wins until it says that it has stopped, or until lease and stop budget are over by
-//! its own clock: `stop` always takes all that it may. Releasing on purpose is stopping first.
+//! **Running.** A node may run the resource from the moment it wins until it reports that it has stopped, or until the
+//! lease and the stop budget have passed on its own clock: `stop` always takes its full budget. A deliberate release
+//! stops the resource first.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -27,13 +29,13 @@ use stateright::{Model, Property};
 use crate::flaws::Flaw;
 
 pub(crate) const NAMES: [&str; 3] = ["a", "b", "c"];
-/// Nanoseconds that a clock counts in a unit of true time.
+/// The nanoseconds that a slow clock counts in one unit of real time.
 pub(crate) const SLOW: u64 = 100;
 pub(crate) const FAST: u64 = 101;
-/// Units by which time may go on between two moments at which something ends; also how long a vote is kept for a successor.
+/// The largest step by which time advances, in units. Also how long a vote is reserved for a successor.
 const STEP: u64 = 150;
 
-/// In the place of the time when a question was asked.
+/// Replaces the send time of a request whose reply nobody will read.
 const NOBODY_LISTENS: u64 = u64::MAX;
 
 const fn units(units: u64) -> Duration {
@@ -41,31 +43,31 @@ const fn units(units: u64) -> Duration {
 }
 
 const TERMS: Terms = Terms::with_stop(units(160), units(140));
-/// After a reload: a shorter lease with a longer stop, or the other way round.
+/// The terms after a reload: a shorter lease with a longer stop budget, or the reverse.
 const OTHER_TERMS: [Terms; 2] = [Terms::with_stop(units(10), units(290)), Terms::with_stop(units(310), units(10))];
 
-/// How much may happen.
+/// The limits of one search.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Bounds {
-    /// The world begins when `a` has won with the votes of `a` and `b`, and the question to `c` is under way.
+    /// The search starts after `a` has won with the votes of `a` and `b`, while its request to `c` is still in flight.
     pub(crate) is_held: bool,
-    /// Nodes that may be primary; the others vote alone.
+    /// The number of nodes that may become primary. The others only vote.
     pub(crate) candidates: usize,
-    /// Candidacies, renewals and releases, each with its messages to everybody.
+    /// The number of campaigns, renewals and releases, each with its messages to all nodes.
     pub(crate) rounds: u8,
-    /// Daemons killed, and nodes that lose power.
+    /// The number of killed daemons and power losses.
     pub(crate) restarts: u8,
-    /// Writes that fail.
+    /// The number of failed writes.
     pub(crate) disk_faults: u8,
-    /// Messages that are heard twice.
+    /// The number of duplicated messages.
     pub(crate) copies: u8,
-    /// Reloads with other terms.
+    /// The number of reloads that change the terms.
     pub(crate) reloads: u8,
-    /// Daemons that start anew without their records.
+    /// The number of daemons that restart without their record.
     pub(crate) losses: u8,
-    /// Units of true time.
+    /// The time limit, in units of real time.
     pub(crate) horizon: u64,
-    /// The speeds of the clocks, for each run of the world.
+    /// The clock speeds of the three nodes, one set for each initial state.
     pub(crate) speeds: &'static [[u64; 3]],
 }
 
@@ -79,7 +81,8 @@ pub(crate) struct Node {
     pub(crate) voter: Voter,
     pub(crate) disk: Option<Record>,
     pub(crate) claim: Claim,
-    /// Only flaws make it run (or count) until later: until this time, or for so much longer.
+    /// Set only by flaws: the node runs the resource until this time, or (`slack`) counts its lease for that much
+    /// longer.
     pub(crate) runs_until: u64,
     pub(crate) slack: u64,
 }
@@ -92,7 +95,8 @@ pub(crate) enum Mail {
 }
 
 impl Mail {
-    /// Mail is kept in an order that means nothing, so that worlds with the same mail are the same.
+    /// Messages are stored by their hash, so that states with the same messages are equal whatever the order of
+    /// sending.
     fn key(&self) -> u64 {
         let mut hasher = DefaultHasher::new();
         self.hash(&mut hasher);
@@ -117,20 +121,20 @@ pub(crate) struct World {
     is_epoch_broken: bool,
 }
 
-/// How the disk does when a vote is to be written.
+/// The behaviour of the disk when a vote is to be written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Disk {
     Writes,
     Refuses,
-    /// It writes, and the daemon dies before the answer leaves.
+    /// The write succeeds, but the daemon dies before the reply is sent.
     WritesItsLast,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Action {
-    /// It is later.
+    /// Time advances to this moment.
     Time(u64),
-    /// A node stands, with what it knows itself or with all that the others' beats have told it.
+    /// A node campaigns, knowing either its own highest epoch or, as if from heartbeats, that of all nodes.
     Stand {
         node: usize,
         knows_all: bool,
@@ -140,7 +144,7 @@ pub(crate) enum Action {
         node: usize,
         disk: Disk,
     },
-    /// Stop the resource (or give the candidacy up), then give the votes back. `disk`: that of its own voter.
+    /// Stop the resource or end the campaign, then release the votes. `disk` applies to the node's own voter.
     Release {
         node: usize,
         successor: Option<usize>,
@@ -150,15 +154,15 @@ pub(crate) enum Action {
         mail: Mail,
         disk: Disk,
     },
-    /// Hear it, and keep a copy.
+    /// Deliver a message and keep a copy in flight.
     HearOnce {
         mail: Mail,
     },
-    /// The main daemon dies and starts again: the vote is forgotten, the record found. The holder's process lives on.
+    /// The daemon dies and restarts: the vote in memory is lost and the record is read. The holder's claim survives.
     KillDaemon(usize),
-    /// The same without the record: a new disk.
+    /// The daemon restarts without its record, as with a new disk.
     LoseRecord(usize),
-    /// The node loses power and boots: what it ran is gone as well.
+    /// The node loses power and boots. The resource that it ran is gone too.
     PowerCycle(usize),
     Reload {
         node: usize,
@@ -198,13 +202,13 @@ impl World {
         world
     }
 
-    /// What the clock of a node shows.
+    /// The current time on a node's clock.
     pub(crate) fn now(&self, node: usize) -> Instant {
         let origin = 10_000_000 * (3 - node as u64);
         Instant::from_nanos(origin + self.time * self.speeds[node])
     }
 
-    /// A span of a node's clock in whole units of true time, at least.
+    /// Converts a duration on a node's clock to units of real time, rounded up.
     fn units(&self, node: usize, span: Duration) -> u64 {
         u64::try_from(span.as_nanos()).unwrap().div_ceil(self.speeds[node])
     }
@@ -221,7 +225,8 @@ impl World {
             || self.stopped_at(node, flaw).is_some_and(|stopped| self.now(node) < stopped)
     }
 
-    /// When time stands still next: when a vote ends, and at each step. (Nobody sees a lease or a stop end at another node.)
+    /// The next moment to which time can advance: the expiry of a vote, or the next step. (The end of a lease or of a
+    /// stop is not visible to other nodes.)
     fn moments(&self) -> Vec<u64> {
         let votes = self.nodes.iter().enumerate().filter_map(|(at, node)| {
             let now = self.now(at);
@@ -236,18 +241,18 @@ impl World {
     fn pass(&mut self, moment: u64) {
         self.time = moment;
         for at in 0..3 {
-            // Forgets what is over, so that worlds that differ in nothing else are one.
+            // Clear expired state, so that states that differ in nothing else are equal.
             let now = self.now(at);
             self.nodes[at].voter.reconfigure(now, voters());
         }
     }
 
-    /// Answers to a process that is gone, or that has begun anew, are lost.
+    /// Drops the replies to a process that has died or has started a new attempt.
     fn drop_answers(&mut self, node: usize) {
         self.mail.retain(|_, mail| !matches!(mail, Mail::Verdict { to, .. } if *to == node));
     }
 
-    /// What the process has asked may still be heard, but nobody reads the answer.
+    /// The requests of the process may still be delivered, but nobody reads the replies.
     fn close_connections(&mut self, node: usize) {
         for mut mail in std::mem::take(&mut self.mail).into_values() {
             if let Mail::Ask { from, sent, .. } = &mut mail
@@ -268,7 +273,7 @@ impl World {
         self.mail.insert(mail.key(), mail);
     }
 
-    /// The question of a node to everybody. Its own voter answers at once.
+    /// Sends a node's request to all voters. Its own voter replies at once.
     fn send(&mut self, from: usize, ask: &Ask, disk: Disk, flaw: Option<Flaw>) -> Option<()> {
         self.rounds -= 1;
         let sent = if flaw == Some(Flaw::CountsFromTheAnswer) { self.time } else { 0 };
@@ -281,7 +286,8 @@ impl World {
         Some(())
     }
 
-    /// `None`: the disk has nothing to do with it.
+    /// Delivers a request to a voter. Returns `None` if this disk behaviour does not apply, and an inner `None` if the
+    /// voter dies before it replies.
     fn ask_voter(
         &mut self,
         from: usize,
@@ -293,7 +299,7 @@ impl World {
         let now = self.now(to);
         let ask = Flaw::before_ask(flaw, &mut self.nodes[to].voter, now, NAMES[from], ask);
         let node = &mut self.nodes[to];
-        // A candidate that counts fewer voters hides that: the voters would refuse.
+        // A flawed candidate that counts fewer voters must hide that, or the voters would refuse.
         let step = node.voter.on_ask(now, &Ask { voters: voters().digest(), ..ask });
         let Some(record) = step.record else { return (disk == Disk::Writes).then_some(Some(step.verdict)) };
         match disk {
@@ -345,7 +351,7 @@ impl World {
                 node.voter.recorded(&record);
                 node.disk = Some(record);
             }
-            // Nobody waits for it.
+            // Nothing waits for the record of a release, so the failure has no other effect.
             Disk::Refuses => self.disk_faults = self.disk_faults.checked_sub(1)?,
             Disk::WritesItsLast => return None,
         }
@@ -356,7 +362,8 @@ impl World {
     fn hear(&mut self, mail: &Mail, disk: Disk, flaw: Option<Flaw>) -> Option<()> {
         match mail {
             Mail::Ask { from, to, sent, ask } => {
-                // A refusal says no more than silence does, unless it is for ever: what a candidate hears of epochs, it may hear otherwise.
+                // Drop refusals other than `Stale`: they are equivalent to a lost reply, and a candidate can learn
+                // epochs in other ways.
                 if let Some(verdict) = self.ask_voter(*from, *to, ask, disk, flaw)?
                     && matches!(verdict.refused, None | Some(Refusal::Stale))
                     && *sent != NOBODY_LISTENS
@@ -427,7 +434,8 @@ impl World {
             Action::LoseRecord(node) => {
                 self.losses -= 1;
                 self.nodes[*node].disk.take()?;
-                // What was on its way to it was for the daemon before. (With a record that would change nothing.)
+                // Messages in flight were addressed to the previous daemon. (With a record, dropping them would make no
+                // difference.)
                 self.mail
                     .retain(|_, mail| !matches!(mail, Mail::Ask { to, .. } | Mail::Release { to, .. } if to == node));
                 self.nodes[*node].voter = Flaw::without_record(flaw, self.now(*node), TERMS.hold());

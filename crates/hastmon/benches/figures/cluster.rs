@@ -1,4 +1,4 @@
-//! Clusters to be measured, and what the system says of their processes and their traffic.
+//! Sets up clusters for benchmarks, and reads the system's statistics on their processes and traffic.
 
 use std::fs;
 use std::io::{Read, Write};
@@ -13,18 +13,18 @@ use crate::support::plan::Plan;
 use crate::support::process::processor_time;
 use crate::support::time::{PATIENCE, now_ns, pause, wait_for};
 
-/// The exec script as a program (`bench/resource`), wherever it was built.
+/// The environment variable with the path of the benchmark's `exec` program (`bench/resource`).
 const RESOURCE: &str = "HASTMON_BENCH_RESOURCE";
 
-/// The part of a heartbeat by which the fault of this run is put off.
+/// The environment variable with the fraction of a heartbeat by which this run's fault is delayed.
 pub(crate) const MOMENT: &str = "HASTMON_BENCH_MOMENT";
 
-/// A resource on three nodes, with the lease, complaint_count 3 and heartbeat_interval 1 where nothing else is said. It is a file.
+/// One file-based resource on three nodes in lease mode, by default with complaint_count 3 and heartbeat_interval 1.
 pub(crate) fn plan() -> Plan {
     Plan::new(&["a", "b", "w"]).lease().files()
 }
 
-/// Has the nodes' scripts be the program that costs next to nothing, and tells time to the nanosecond.
+/// Replaces the nodes' scripts with the cheap program, which logs times in nanoseconds.
 pub(crate) fn cheap(lab: Lab) -> Lab {
     let built = Path::new(env!("CARGO_BIN_EXE_hastmon")).with_file_name("hastmon-bench-resource");
     let program = std::env::var_os(RESOURCE).map_or(built, PathBuf::from);
@@ -36,12 +36,12 @@ pub(crate) fn cheap(lab: Lab) -> Lab {
     lab
 }
 
-/// Hosts of their own for a plan.
+/// Creates separate hosts for a plan.
 pub(crate) fn hosts(plan: Plan) -> Lab {
     plan.hosts().expect("figures need hosts of their own")
 }
 
-/// Lets it run until all vote for the primary.
+/// Starts the cluster and waits until all nodes vote for the primary.
 pub(crate) fn running(lab: Lab) -> Lab {
     lab.run_standard();
     let all = format!("{0} of {0} votes", lab.nodes().count());
@@ -55,19 +55,20 @@ pub(crate) fn running(lab: Lab) -> Lab {
     lab
 }
 
-/// Faults do not wait for a heartbeat, and how long a failover takes depends on when they come. So the runs are spread evenly over one.
+/// Waits for this run's fraction of a heartbeat. Failover time depends on when the fault occurs, so the runs are spread
+/// evenly over one heartbeat.
 pub(crate) fn await_moment(heartbeat: Duration) {
     pause(heartbeat.mul_f64(std::env::var(MOMENT).map_or(0.5, |part| part.parse().unwrap())));
 }
 
-/// The main daemon of a node, its workers, and what serves all of them; without the hooks that happen to run.
+/// The daemon of a node, its workers and its helper processes, without running hooks.
 pub(crate) fn own_processes(lab: &Lab, node: &str) -> Vec<i32> {
     let mut all = lab.started(node);
     all.push(lab.pid(node));
     all
 }
 
-/// Processor time of children that have ended and were waited for: a worker's hooks.
+/// The CPU time of reaped children, which for a worker are its hooks.
 fn reaped(pid: i32) -> Duration {
     let text = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
     let fields = text.rsplit_once(')').map_or("", |(_, rest)| rest).split_whitespace().skip(13).take(2);
@@ -75,13 +76,13 @@ fn reaped(pid: i32) -> Duration {
     fields.map(|ticks| Duration::from_millis(10) * ticks.parse::<u32>().unwrap()).sum()
 }
 
-/// Processor time of a node in a span: that of its own processes, and that of the hooks that ended in it.
+/// A node's CPU time in a period: that of its own processes, and that of the hooks that finished in it.
 pub(crate) struct Used {
     pub(crate) own: Duration,
     pub(crate) hooks: Duration,
 }
 
-/// Watches a node's processes while something goes on; they are the same ones at its beginning and at its end.
+/// Measures the CPU time of `pids` while `while_this` runs. The processes must live throughout.
 pub(crate) fn used_by(pids: &[i32], while_this: impl FnOnce()) -> Used {
     let sum = |time: fn(i32) -> Duration| -> Duration { pids.iter().map(|pid| time(*pid)).sum() };
     let (own, hooks) = (sum(processor_time), sum(reaped));
@@ -96,7 +97,7 @@ pub(crate) fn pss_kb(pid: i32) -> f64 {
     line.and_then(|rest| rest.split_whitespace().next()?.parse().ok()).unwrap_or(0.0)
 }
 
-/// Packets and bytes (of IP, without Ethernet) between two hosts, both ways, while something goes on.
+/// The IP packets and bytes between two hosts, in both directions, while `while_this` runs.
 pub(crate) fn traffic(lab: &Lab, node: &str, other: &str, while_this: impl FnOnce()) -> (f64, f64) {
     let rules = |action: &str| {
         for [chain, which] in [["INPUT", "-s"], ["OUTPUT", "-d"]] {
@@ -115,7 +116,8 @@ pub(crate) fn traffic(lab: &Lab, node: &str, other: &str, while_this: impl FnOnc
     })
 }
 
-/// Asks for the status of all resources over the control socket, as hastmonctl does: whether there was a whole answer.
+/// Requests the status of all resources over the control socket, as hastmonctl does. Returns whether a complete reply
+/// arrived.
 pub(crate) fn status_is_answered(control: &Path) -> bool {
     let ask = || -> std::io::Result<()> {
         let mut stream = UnixStream::connect(control)?;
@@ -130,18 +132,18 @@ pub(crate) fn status_is_answered(control: &Path) -> bool {
     ask().is_ok()
 }
 
-/// The middle of some values.
+/// The median of `values`.
 pub(crate) fn median(mut values: Vec<f64>) -> f64 {
     values.sort_by(f64::total_cmp);
     values[values.len() / 2]
 }
 
-/// Nanoseconds since `start_ns` as milliseconds.
+/// The milliseconds since `start_ns`.
 pub(crate) fn ms_since(start_ns: u64) -> f64 {
     crate::support::time::seconds(now_ns() - start_ns) * 1e3
 }
 
-/// How many resources of a node are like this, as its `status` says. It is asked seldom: that costs it time.
+/// The number of a node's resources whose status matches `is_so`. Waits first, because each query costs the node time.
 pub(crate) fn resources(lab: &Lab, node: &str, is_so: impl Fn(&serde_json::Value) -> bool) -> usize {
     pause(Duration::from_millis(500));
     let output = lab.ctl(node, &["status", "--json"]);

@@ -1,4 +1,4 @@
-//! What it costs while nothing happens: processor, packets, memory; and how long `status` and the launch of a hook take.
+//! Measures the cost of an idle cluster (CPU, packets, memory), and the latency of `status` and of launching a hook.
 
 use std::fs;
 use std::process::{Command, Stdio};
@@ -15,18 +15,18 @@ use crate::support::plan::Plan;
 use crate::support::process::{processor_time, title};
 use crate::support::time::{now_ns, pause, seconds, wait_for, wait_some_within};
 
-/// A worker tells how late it was at worst for at least 50 s, and at most a minute: whoever asks so often misses nothing.
+/// The polling interval for lateness. A worker reports its worst lateness for 50 to 60 s, so this misses nothing.
 const LATENESS_LASTS: Duration = Duration::from_secs(45);
 
-/// Questions for the status in one run.
+/// The number of status queries per run.
 const QUESTIONS: usize = 30;
 
-/// The pauses between two questions, and between two looks at the memory of a process: where the machine is nearly full, what measures must
-/// not be what is measured.
+/// The delays between status queries and between memory readings, so that measuring does not distort the result on a
+/// loaded host.
 const BETWEEN_QUESTIONS: Duration = Duration::from_millis(50);
 const BETWEEN_LOOKS: Duration = Duration::from_millis(5);
 
-/// How long hooks are counted that run every 10 ms, and how often one is waited for after another.
+/// How long hooks that run every 10 ms are counted, and how many hook launches are timed.
 const HOOKS_WATCHED: Duration = Duration::from_secs(5);
 const LAUNCHES: usize = 20;
 
@@ -85,7 +85,8 @@ pub(crate) const MEASUREMENTS: &[Measurement] = &[
     },
 ];
 
-/// As [`idle`] of the primary's node, and two shares of its own processor: of all but the process that starts the scripts, and of the workers.
+/// The result of [`idle`] for the primary's node, plus two shares of its CPU time: everything except the status runner,
+/// and the workers alone.
 fn idle_with_shares(lab: &Lab, resources: f64) -> ([f64; 4], [f64; 2]) {
     let all = own_processes(lab, "a");
     let titled = |start| all.iter().filter(|pid| title(**pid).is_some_and(|title| title.starts_with(start))).collect();
@@ -99,7 +100,7 @@ fn idle_with_shares(lab: &Lab, resources: f64) -> ([f64; 4], [f64; 2]) {
     (idle, [whole - checker, workers].map(|part| idle[0] * part / whole))
 }
 
-/// How long `status` of all resources takes: over the socket, and with the start and the end of hastmonctl.
+/// How long `status` of all resources takes: over the socket, and including the start and exit of hastmonctl.
 fn status(lab: &Lab) -> [f64; 2] {
     let over_socket = || {
         pause(BETWEEN_QUESTIONS);
@@ -124,15 +125,15 @@ fn status(lab: &Lab) -> [f64; 2] {
 fn one(plan: Plan) -> Vec<f64> {
     let lab = running(cheap(hosts(plan)));
     pause(SETTLES);
-    // The hooks of one resource are fewer than the ticks that they are counted in.
+    // The hooks of one resource use less CPU time than can be counted in ticks.
     let [own, _, packets, bytes] = idle(&lab, &own_processes(&lab, "a"), 1.0);
     let worker = lab.worker("a", "hastmon: res (primary)").expect("a worker");
     let memory = [pss_kb(lab.pid("a")), pss_kb(worker)];
     [[own, packets, bytes].as_slice(), &memory, &status(&lab)].concat()
 }
 
-/// How late the workers of the primaries wake up: of each the worst of a minute, of these the 99th percentile, in ms. For as long as this is
-/// watched, the worst; no number for programs that do not tell it.
+/// The lateness of the primaries' workers in ms: the 99th percentile of each worker's worst in a minute, at its highest
+/// during `watch`. NaN for builds that do not report it.
 fn lateness(lab: &Lab, watch: Duration) -> f64 {
     let Some(mut worst) = latest(lab) else { return f64::NAN };
     let mut left = watch;
@@ -145,11 +146,11 @@ fn lateness(lab: &Lab, watch: Duration) -> f64 {
     worst
 }
 
-/// What `status` says of it now.
+/// The current 99th percentile of the lateness, from `status`.
 fn latest(lab: &Lab) -> Option<f64> {
     let output = lab.ctl("a", &["status", "--json"]);
     let status: serde_json::Value = serde_json::from_str(&output.stdout).ok()?;
-    // What is not worth telling is null.
+    // Negligible lateness is reported as null.
     let ms = |resource: &serde_json::Value| Some(resource.get("lateness_seconds")?.as_f64().unwrap_or_default() * 1e3);
     let mut each: Vec<f64> = status["resources"].as_array()?.iter().map(ms).collect::<Option<_>>()?;
     each.sort_by(f64::total_cmp);
@@ -186,12 +187,12 @@ fn many(count: usize, watch: Duration) -> Vec<f64> {
         .concat()
 }
 
-/// How many calls begin with this on a node.
+/// The number of hook runs on a node that start with `event`.
 fn calls(lab: &Lab, node: &str, event: &str) -> usize {
     lab.calls(node).iter().filter(|call| call.starts_with(event)).count()
 }
 
-/// The file of the primary's node says something new of the first resource alone.
+/// Times a reload on the primary's node that changes only the first resource.
 fn reload_of_one(lab: &Lab) -> f64 {
     let first = "resource r0 {\n";
     let text = lab.standard_config();
@@ -203,7 +204,7 @@ fn reload_of_one(lab: &Lab) -> f64 {
     seconds(now_ns() - start)
 }
 
-/// From the moment that nothing of the primary's host is heard any more until the last one runs, each started once.
+/// The time from powering off the primary's host until all resources run elsewhere, each started once.
 fn all_move(lab: &Lab, count: usize) -> f64 {
     let before = calls(lab, "b", "start ");
     let start = now_ns();
@@ -215,7 +216,8 @@ fn all_move(lab: &Lab, count: usize) -> f64 {
     all_run
 }
 
-/// A node alone, that speaks protocol 0: no votes and nobody to talk to, so that a heartbeat is little more than its `status`.
+/// Measures hook overhead on a single protocol 0 node. Without votes or peers, a heartbeat is little more than its
+/// `status` run.
 fn hooks() -> Vec<f64> {
     let plan = Plan::new(&["a"]).files().set("heartbeat_interval", "10ms").set("timeout", "1");
     let lab = cheap(plan.loopback());
@@ -231,7 +233,7 @@ fn hooks() -> Vec<f64> {
     for _ in 0..LAUNCHES {
         fs::remove_file(&file).unwrap();
         wait_for("it is started again", || file.exists());
-        // It has been seen to run before it is taken away again.
+        // Let the worker see the resource running before it is removed again.
         pause(Duration::from_millis(50));
     }
     let events = lab.events();

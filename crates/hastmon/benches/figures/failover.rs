@@ -1,4 +1,4 @@
-//! How long nobody runs the resource, after each fault, and how long two do where that can be.
+//! Measures the downtime after each kind of fault and, where it can happen, how long two nodes run the resource.
 
 use std::fs::{self, OpenOptions};
 use std::io::Write;
@@ -16,7 +16,7 @@ use crate::support::plan::Plan;
 use crate::support::process;
 use crate::support::time::{now_ns, pause, seconds};
 
-/// For figures that come alone from their laboratory.
+/// Defines a measurement with a single figure.
 macro_rules! alone {
     ($name:literal, $goal:literal, $measure:expr, $keepalived:expr) => {
         Measurement {
@@ -87,7 +87,7 @@ fn cluster_of(plan: Plan) -> Lab {
     running(cheap(hosts(plan)))
 }
 
-/// From the moment that nothing of the host is heard any more until the script starts the resource.
+/// The time from isolating the host until the script starts the resource on another one.
 fn host_dies(plan: Plan) -> f64 {
     let lab = cluster_of(plan);
     lab.hosts().isolate("a");
@@ -105,7 +105,7 @@ fn daemon_ends(end: fn(&Lab)) -> f64 {
     seconds(up.saturating_sub(start))
 }
 
-/// As a service manager starts it again. Longer than a lease, nobody has noticed.
+/// The downtime when daemons are killed and restarted, as by a service manager. Observed for longer than a lease.
 fn restarted(nodes: &[&str]) -> f64 {
     let lab = cluster_of(plan());
     let start = now_ns();
@@ -123,14 +123,14 @@ fn restarted(nodes: &[&str]) -> f64 {
     seconds(up.min().unwrap_or_else(now_ns) - down)
 }
 
-/// Without a service manager: until the next daemon answers `status`.
+/// The time until the next daemon answers `status`, without a service manager.
 fn daemon_comes_back() -> f64 {
     let lab = cheap(hosts(plan()));
     ["b", "w"].iter().for_each(|node| lab.start(node));
     assert_eq!(run(&mut lab.daemon_command("a", &[])).code, 0);
     lab.standard_roles();
     lab.wait_status("a", "primary", "run");
-    // One that dies sooner after its start is taken for a crash loop, and waits a second.
+    // A daemon that dies sooner after its start counts as a crash loop, which can delay the restart.
     pause(Duration::from_secs(11));
     let pid = fs::read_to_string(lab.pidfile("a")).unwrap().parse().unwrap();
     let start = now_ns();
@@ -142,7 +142,7 @@ fn daemon_comes_back() -> f64 {
     seconds(now_ns() - start)
 }
 
-/// Nobody is left to stop it on that host.
+/// Kills the daemon and the worker, so that nothing stops the resource on that host.
 fn both_killed() -> f64 {
     let lab = cluster_of(plan());
     lab.may_overlap();
@@ -152,7 +152,7 @@ fn both_killed() -> f64 {
     seconds(lab.wait_after(start, "b", "up res") - start)
 }
 
-/// SIGSTOP of everything, until the other node runs it: from SIGCONT until it has ended.
+/// Freezes all processes until the other node runs the resource. Measures from SIGCONT until the resource has stopped.
 fn frozen() -> f64 {
     let lab = cluster_of(plan());
     lab.may_overlap();
@@ -163,10 +163,10 @@ fn frozen() -> f64 {
     seconds(lab.wait_after(start, "a", "down res") - start)
 }
 
-/// Without the time that `stop` takes; `start` has begun when it says so.
+/// The switchover time, excluding `stop`, until `start` logs that the resource is up.
 fn switchover() -> f64 {
     let lab = cluster_of(plan());
-    // a hears of it with the answer to its next heartbeat.
+    // Node a learns of this with the reply to its next heartbeat.
     lab.wait_status("b", "secondary", "stopped");
     pause(Duration::from_millis(1500));
     let start = now_ns();
@@ -186,7 +186,7 @@ fn resource_dies(plan: Plan) -> f64 {
     seconds(lab.wait_after(start, "a", "up res").saturating_sub(start))
 }
 
-/// How long the resource ran twice, from a fault until it has run on the other node for a while.
+/// How long the resource ran on two nodes, from a fault until it has run on the other node for a while.
 fn both_ran(lab: &Lab, starts_on: &str, fault: impl FnOnce()) -> f64 {
     lab.may_overlap();
     let start = now_ns();
@@ -205,14 +205,14 @@ fn isolated() -> f64 {
     both_ran(&lab, "b", || lab.hosts().isolate("a"))
 }
 
-/// A primary and one of its secondaries on one side, the other secondary and the watchdogs on the other.
+/// Partitions a primary and one secondary from the other secondary and the witnesses.
 fn keeps_one() -> f64 {
     let lab = cluster_of(Plan::new(&["a", "b", "c", "w", "v"]).lease().files());
     let cut = ["a", "b"].into_iter().flat_map(|here| ["c", "w", "v"].map(|there| [(here, there), (there, here)]));
     both_ran(&lab, "c", || lab.hosts().cut_all(cut.flatten()))
 }
 
-/// With the tests' script, which is a shell's: it can be told to be slow.
+/// Uses the tests' shell script, which can be made slow.
 fn slow_stop() -> f64 {
     // Nine tenths of a stop budget of a heartbeat, which is the default.
     let lab = running(hosts(Plan::new(&["a", "b", "w", "v"]).lease()));

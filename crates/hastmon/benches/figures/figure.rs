@@ -1,8 +1,8 @@
-//! What a measurement is given, and what it gives.
+//! The inputs and results of a measurement.
 
 use std::time::Duration;
 
-/// How many resources many are, and how long they are watched.
+/// The options for measurements with many resources: their number, and how long they are observed.
 pub(crate) struct Many {
     pub(crate) resources: usize,
     pub(crate) watch: Duration,
@@ -13,20 +13,20 @@ pub(crate) struct Figure {
     /// `{N}` stands for the number of resources.
     pub(crate) name: &'static str,
     pub(crate) unit: &'static str,
-    /// What is to be reached.
+    /// The target value.
     pub(crate) goal: Option<f64>,
 }
 
-/// What one laboratory gives: a value for each of its figures, or no number.
+/// One lab setup, which yields a value or NaN for each of its figures.
 pub(crate) struct Measurement {
     pub(crate) figures: &'static [Figure],
     pub(crate) measure: fn(&Many) -> Vec<f64>,
-    /// The same of keepalived, as far as it has such a thing.
+    /// The same measurement for keepalived, if it has an equivalent.
     pub(crate) keepalived: Option<fn(&Many) -> Vec<f64>>,
 }
 
 impl Measurement {
-    /// Of many resources one run says as much as several of one.
+    /// Whether this measures many resources. One such run says as much as several runs with one resource.
     pub(crate) fn is_of_many(&self) -> bool {
         self.figures.iter().any(|figure| figure.name.contains("{N}"))
     }

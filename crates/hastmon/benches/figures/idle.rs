@@ -1,4 +1,4 @@
-//! Watches a cluster in which nothing happens, be it of hastmon or of keepalived.
+//! Measures an idle cluster of hastmon or keepalived.
 
 use std::time::Duration;
 
@@ -7,16 +7,16 @@ use crate::support::lab::Lab;
 use crate::support::process::alive;
 use crate::support::time::pause;
 
-/// How long an idle cluster is watched, and how many heartbeats that are.
+/// How long an idle cluster is observed, and the number of heartbeats in that time.
 pub(crate) const WATCHED: Duration = Duration::from_secs(30);
 const BEATS: f64 = 30.0;
 
-/// How long many resources may take until all run, and how long they then are left alone before they are watched: by then their workers rest.
+/// The timeout until all of many resources run, and the time they then get to reach steady mode.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(300);
 pub(crate) const SETTLES: Duration = Duration::from_secs(10);
 
-/// Processor of these processes of the primary's node, and its traffic with the secondary's, for so many resources, each and heartbeat: own, hooks,
-/// packets, bytes.
+/// Returns, per resource and heartbeat: the CPU time of `pids` on the primary's node, that of their hooks, and the
+/// packets and bytes exchanged with the secondary.
 pub(crate) fn idle(lab: &Lab, pids: &[i32], resources: f64) -> [f64; 4] {
     let mut used = Used { own: Duration::ZERO, hooks: Duration::ZERO };
     let (packets, bytes) = traffic(lab, "a", "b", || used = used_by(pids, || pause(WATCHED)));

@@ -1,7 +1,8 @@
-//! The same figures of keepalived, which gives an address to one of two hosts (VRRP): what people take who have no cluster.
+//! The same figures for keepalived, which moves an address between two hosts (VRRP) and is the usual choice without a
+//! cluster manager.
 //!
-//! Its notify scripts start and stop the resource, and its check looks at a service that runs on both hosts, which is how it is meant to be used.
-//! It runs on the laboratory's hosts alone: they are network namespaces, and their router's messages go to each other and to nobody else.
+//! Its notify scripts start and stop the resource, and its check tests a service that runs on both hosts, as keepalived
+//! is meant to be used. It runs only in the lab's network namespaces, so its VRRP messages reach no other host.
 
 use std::fmt::Write as _;
 use std::fs::{self, File};
@@ -17,13 +18,13 @@ use crate::support::lab::Lab;
 use crate::support::process::{signal, title};
 use crate::support::time::{now_ns, pause, seconds, wait_for, wait_some_within};
 
-/// One network has so many numbers for routers.
+/// The maximum number of virtual routers on one network.
 const MOST: usize = 255;
 
 /// For how long the master is cut off from the other host.
 const CUT: Duration = Duration::from_secs(10);
 
-/// What is checked: there on both hosts, as a server is that listens on an address that comes and goes.
+/// The checked service. It runs on both hosts, like a server that listens on a floating address.
 const SERVICE: &str = "service";
 
 fn names(count: usize) -> impl Iterator<Item = String> {
@@ -56,13 +57,14 @@ fn config(lab: &Lab, node: &str, count: usize, interval: &str) -> String {
     text
 }
 
-/// Two hosts with keepalived, of which a is the master of all.
+/// Starts two hosts with keepalived, where `a` is the master of all instances.
 fn running(count: usize, interval: &str) -> Lab {
     assert!(count <= MOST, "keepalived has {MOST} routers on a network at most");
     let lab = cheap(hosts(plan()));
     for node in ["a", "b"] {
         File::create(lab.node_dir(node).join("run").join(SERVICE)).unwrap();
-        // It calls what a link leads to, by that name, which says nothing of the laboratory.
+        // keepalived resolves a link and runs the target under its own name, which does not identify the lab. So use a
+        // copy.
         let program = lab.script(node).canonicalize().unwrap();
         fs::remove_file(lab.script(node)).unwrap();
         fs::copy(program, lab.script(node)).unwrap();
@@ -84,12 +86,12 @@ fn running(count: usize, interval: &str) -> Lab {
     lab
 }
 
-/// The resources that run on a host, without the service that is checked.
+/// The number of resources running on a host, without the checked service.
 fn runs(lab: &Lab, node: &str) -> usize {
     lab.running(node).saturating_sub(1)
 }
 
-/// The processes of keepalived on a host: the first has started the second, which does the work.
+/// The keepalived processes on a host: the parent, and the child that does the work.
 fn processes(lab: &Lab, node: &str) -> Vec<i32> {
     let read = |name: &str| fs::read_to_string(lab.node_dir(node).join(name)).unwrap().trim().parse().unwrap();
     let all = vec![read("pid"), read("vrrp.pid")];
@@ -100,7 +102,7 @@ fn processes(lab: &Lab, node: &str) -> Vec<i32> {
     all
 }
 
-/// From the moment that nothing of the host is heard any more until the other one starts the resource.
+/// The time from isolating the host until the other one starts the resource.
 pub(crate) fn host_dies(interval: &str) -> f64 {
     let lab = running(1, interval);
     lab.hosts().isolate("a");
@@ -109,7 +111,7 @@ pub(crate) fn host_dies(interval: &str) -> f64 {
     seconds(lab.wait_after(start, "b", "up r0").saturating_sub(start))
 }
 
-/// kill -9 for its first process alone.
+/// The failover time after `kill -9` of the parent process only.
 pub(crate) fn daemon_killed() -> f64 {
     let lab = running(1, "1");
     lab.may_overlap();
@@ -118,7 +120,7 @@ pub(crate) fn daemon_killed() -> f64 {
     seconds(lab.wait_after(start, "b", "up r0").saturating_sub(start))
 }
 
-/// It does not start what has died: the other host gets the address, and its service.
+/// keepalived does not restart a dead service. The other host gets the address instead.
 pub(crate) fn resource_dies() -> f64 {
     let lab = running(1, "1");
     lab.may_overlap();
@@ -127,7 +129,7 @@ pub(crate) fn resource_dies() -> f64 {
     seconds(lab.wait_after(start, "b", "up r0").saturating_sub(start))
 }
 
-/// How long both hosts were master, of the time that the first was cut off.
+/// How long both hosts were master while the first was cut off.
 pub(crate) fn isolated() -> f64 {
     let lab = running(1, "1");
     lab.may_overlap();
@@ -139,7 +141,7 @@ pub(crate) fn isolated() -> f64 {
     seconds(twice.iter().filter_map(|overlap| Some(overlap.until_ns? - overlap.from_ns)).sum())
 }
 
-/// The figures of one resource; it has no control socket to ask for its status.
+/// The figures for one resource. keepalived has no control socket, so the status figures are NaN.
 pub(crate) fn one() -> Vec<f64> {
     let lab = running(1, "1");
     let pids = processes(&lab, "a");
@@ -147,7 +149,7 @@ pub(crate) fn one() -> Vec<f64> {
     vec![own, packets, bytes, pss_kb(pids[0]), pss_kb(pids[1]), f64::NAN, f64::NAN]
 }
 
-/// The figures of many resources, as far as it has them. No number where there are more than it can have.
+/// The figures for many resources; empty if keepalived cannot have that many.
 pub(crate) fn many(count: usize) -> Vec<f64> {
     if count > MOST {
         return Vec::new();

@@ -1,9 +1,9 @@
-//! The figures that say how fast and how cheap hastmon is, as a table: of the programs that were just built, or of others, side by side. It
-//! measures, and never fails on a time. `bench/run` builds all that it takes and calls it; `bench/run --help` has its options.
+//! Benchmarks of hastmon's speed and cost, printed as a table for the current build or for several builds side by side.
+//! It never fails because of a timing. `bench/run` builds and runs it, and `bench/run --help` lists the options.
 //!
-//! The clusters are the tests' laboratories, on hosts of their own (network namespaces), so it takes root. Each measurement is made by a
-//! process of its own: what fails in one programs' laboratory is a gap in the table and no end of it, and HASTMON_TEST_PROGRAMS
-//! chooses the programs. HASTMON_TEST_STATE_IN=DIR chooses the disk for the votes.
+//! The clusters are the tests' labs in network namespaces, so root is needed. Each measurement runs in its own process,
+//! so that a failure leaves only a gap in the table. `HASTMON_TEST_PROGRAMS` selects the programs, and
+//! `HASTMON_TEST_STATE_IN=DIR` the disk for the votes.
 
 fn main() {
     // `cargo test --all-targets` runs benchmarks as well, to see that they can be built.

@@ -1,5 +1,5 @@
-//! Many resources that want more than the machine has: in a restart of their daemon, or by their scripts. With /bin/true as script a standby finds its
-//! resource running, and calls `stop` and `status` without end.
+//! Measures many resources that overload the host, through a daemon restart or through their scripts. With /bin/true as
+//! the script, a standby always finds its resource running, and runs `stop` and `status` endlessly.
 
 use std::fs;
 use std::path::Path;
@@ -11,7 +11,7 @@ use crate::idle::{PATIENCE, SETTLES};
 use crate::support::lab::Lab;
 use crate::support::time::{now_ns, pause, seconds, wait_some_within};
 
-/// Twenty leases.
+/// The duration of the overload: twenty lease times.
 const LASTS: Duration = Duration::from_secs(60);
 
 pub(crate) const MEASUREMENTS: &[Measurement] = &[
@@ -50,7 +50,7 @@ fn all_running(count: usize) -> Lab {
     lab
 }
 
-/// Killed, and started again after 0.1 s.
+/// Counts the resources that are stopped when daemons are killed and restarted after 0.1 s.
 fn restarts(count: usize) -> Vec<f64> {
     let lab = all_running(count);
     let stopped = || lab.log_text("a").matches("to stopping").count();
@@ -84,7 +84,7 @@ fn overload(count: usize) -> Vec<f64> {
     vec![number(gave_up), number(late), seconds(now_ns() - start)]
 }
 
-/// In one step: no call finds the file missing.
+/// Replaces the script atomically, so that no run finds it missing.
 fn set_script(lab: &Lab, program: &Path) {
     for node in lab.nodes() {
         let next = lab.script(node).with_extension("next");

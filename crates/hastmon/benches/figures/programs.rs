@@ -1,4 +1,4 @@
-//! Many resources that are a program each (`process`): nothing is called for them at a heartbeat, they are watched.
+//! Measures many resources that are each one `process` part. They are monitored, so no hook runs at a heartbeat.
 
 use crate::cluster::{hosts, own_processes, plan, resources};
 use crate::figure::{Figure, Many, Measurement};
@@ -19,7 +19,7 @@ pub(crate) const MEASUREMENTS: &[Measurement] = &[Measurement {
 
 fn programs(options: &Many) -> Vec<f64> {
     let count = options.resources;
-    // Hosts that were off have booted since: nothing is on record of what ran before.
+    // Simulate freshly booted hosts, which have no record of what ran before.
     let names = || (0..count).map(|number| format!("r{number}"));
     names().for_each(|name| _ = std::fs::remove_dir_all(format!("/run/hastmon/resource-{name}")));
     let lab = hosts(plan().resources(names()).in_resource("process /bin/sleep 1000000"));

@@ -1,4 +1,5 @@
-//! What is asked for, and who measures it: the runs of several programs take turns, so that what happens on the machine meanwhile falls on all.
+//! Parses the options and runs the measurements. Runs of different builds alternate, so that other load on the host
+//! affects all of them equally.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -19,7 +20,7 @@ fn measurements() -> impl Iterator<Item = &'static Measurement> {
 const WHAT_TO_SAY: &str =
     "[--programs NAME=DIR]... [--peer keepalived] [--runs N] [--resources N]... [--watch SECONDS] [--list] [WORD...]";
 
-/// What is measured, for a column of the table.
+/// The subject of one table column.
 #[derive(Clone, Debug)]
 enum Measured {
     /// A directory with `hastmon` and `hastmonctl`.
@@ -30,14 +31,14 @@ enum Measured {
 pub(crate) struct Options {
     columns: Vec<(String, Measured)>,
     runs: usize,
-    /// How many resources many are: each number is measured.
+    /// The resource counts for measurements with many resources. Each is measured.
     many: Vec<usize>,
     pub(crate) resources: usize,
-    /// How long many resources are watched; at least for as long as their cost is measured.
+    /// How long many resources are observed; at least as long as their cost is measured.
     pub(crate) watch: Duration,
     words: Vec<String>,
     list: bool,
-    /// The measurement that this process is for, by its place.
+    /// The index of the single measurement that this process makes.
     one: Option<usize>,
 }
 
@@ -90,7 +91,8 @@ impl Options {
     }
 }
 
-/// Has another process make one measurement, which may be none of these programs: no values then. Nothing when it has failed: why is in a file.
+/// Runs one measurement in another process. Returns no values if it does not apply to these programs, and `None` if it
+/// failed. The reason is then in a file.
 fn measured_elsewhere(options: &Options, at: usize, what: &Measured, moment: f64) -> Option<Vec<f64>> {
     let mut command = Command::new(std::env::current_exe().unwrap());
     command.env(MOMENT, moment.to_string());
@@ -129,7 +131,7 @@ fn measure(options: &Options, table: &Table, at: usize, measurement: &Measuremen
     let number = |count: usize| f64::from(u32::try_from(count).unwrap());
     for run in 0..runs {
         let moment = (number(run) + 0.5) / number(runs);
-        // Whoever is first finds another machine than who comes next: each is, in turn.
+        // Rotate the order, because the first run finds the host in a different state than later ones.
         for turn in 0..options.columns.len() {
             let which = (run + turn) % options.columns.len();
             let what = &options.columns[which].1;

@@ -1,4 +1,4 @@
-//! How long the programs take to start. Without hosts of their own, so that nothing stands between this process and theirs.
+//! Measures the startup time of the programs. Uses no network namespaces, so that nothing is added to it.
 
 use std::fs;
 use std::path::Path;
@@ -13,11 +13,11 @@ use crate::support::lab::{hastmon, hastmonctl};
 use crate::support::process::signal;
 use crate::support::time::{now_ns, pause};
 
-/// Starts in one run, of which it is the median that counts.
+/// The number of starts per run, of which the median counts.
 const CALLS: usize = 30;
 const STARTS: usize = 9;
 
-/// How often a daemon that starts is asked: a tenth of what shall be told apart.
+/// The polling interval for a starting daemon: a tenth of the resolution needed.
 const ASK_EVERY: Duration = Duration::from_micros(100);
 
 pub(crate) const MEASUREMENTS: &[Measurement] = &[
@@ -53,7 +53,7 @@ fn size_kb(program: &Path) -> f64 {
     f64::from(u32::try_from(fs::metadata(program).unwrap().len()).unwrap()) / 1e3
 }
 
-/// From the moment before a program is started until it has ended and its end was seen.
+/// The time from starting a program until its exit is seen.
 fn version(mut command: Command) -> f64 {
     command.arg("--version").stdin(Stdio::null()).stdout(Stdio::null());
     let once = || {
@@ -64,7 +64,7 @@ fn version(mut command: Command) -> f64 {
     median(std::iter::repeat_with(once).take(CALLS).collect())
 }
 
-/// From the moment before the daemon is started until the answer to `status` is there. Its resources are in role init.
+/// The time from starting the daemon until it answers `status`. Its resources are in the role init.
 fn daemon(resources: usize) -> f64 {
     let plan = plan().resources((0..resources).map(|number| format!("r{number}")));
     let lab = cheap(plan.loopback());

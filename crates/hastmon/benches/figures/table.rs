@@ -1,10 +1,10 @@
-//! The table: for each figure the median of its runs and how far they lie apart, for all programs, and the ratios to the first ones.
+//! Prints the result table: the median and range of each figure for each build, and the ratios to the first build.
 
-/// What one figure of one set of programs has given.
+/// The results of one figure for one build.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Column {
     pub(crate) values: Vec<f64>,
-    /// Runs that gave nothing, because something went wrong.
+    /// The number of runs that failed and gave no value.
     pub(crate) failed: usize,
 }
 
@@ -26,7 +26,7 @@ impl Column {
     }
 }
 
-/// Three digits that say something.
+/// Formats a value with about three significant digits.
 fn short(value: f64) -> String {
     let digits = match value.abs() {
         large if large >= 100.0 => 0,
@@ -41,13 +41,13 @@ const NAME: usize = 50;
 const CELL: usize = 24;
 const RATIO: usize = 10;
 
-/// A table of which the head has been printed. It is Markdown, too.
+/// A Markdown table whose header has been printed.
 pub(crate) struct Table {
     has_ratios: bool,
 }
 
 impl Table {
-    /// With these columns; the first is what the others are compared with, if they are.
+    /// Prints the header with these columns. With `has_ratios`, the others are compared with the first.
     pub(crate) fn begin(names: &[&str], has_ratios: bool) -> Table {
         let (first, others) = names.split_first().expect("something to measure");
         let compared = if has_ratios { others } else { &[] };
@@ -61,7 +61,7 @@ impl Table {
         Table { has_ratios }
     }
 
-    /// A line, with a column for each set of programs.
+    /// Prints one row, with a column for each build.
     pub(crate) fn line(&self, name: &str, unit: &str, goal: Option<f64>, mut columns: Vec<Column>) {
         columns.iter_mut().for_each(|column| column.values.sort_by(f64::total_cmp));
         let failed: usize = columns.iter().map(|column| column.failed).sum();

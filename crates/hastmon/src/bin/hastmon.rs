@@ -1,5 +1,5 @@
-//! The daemon: the main one, or (by its title) what its workers are forked from, what calls `status` for calm resources, what feeds
-//! the hardware watchdog, or what handles the parts of a resource.
+//! The `hastmon` binary. Depending on its process title, it runs as the daemon, the fork server, the status runner, the
+//! hardware watchdog feeder or the helper for parts.
 
 use std::ffi::OsStr;
 use std::process::ExitCode;

@@ -1,4 +1,4 @@
-//! The control tool; by its title also what it tries the parts of a resource with.
+//! The `hastmonctl` binary. Under another process title, it also runs as the helper that tests the parts of a resource.
 
 use std::process::ExitCode;
 

@@ -1,4 +1,5 @@
-//! What both programs say of their command lines. 80 columns wide at most; completion and manual pages have the same words.
+//! The usage and help texts of both programs, at most 80 columns wide. Shell completion and the manual pages use the
+//! same wording.
 
 pub(super) const DAEMON_USAGE: &str = "\
 hastmon [-dFhV] [-c config] [-n node] [-P pidfile] [-s statedir]
@@ -300,8 +301,8 @@ file, line and column, exit code 78.
 an old one gets the form of today. Its comments are lost, what it includes is in
 it, and with -o it has its secrets and mode 0600.";
 
-/// What is typed first by who comes from elsewhere, and is no command; with the commands that do it. `NAME` stands for the words behind it, `FIRST`
-/// for the first of them.
+/// Commands that users of other tools often try, each with a text that names the hastmonctl equivalent. `NAME` is
+/// replaced by the arguments, `FIRST` by the first argument.
 pub(super) const MEANT: [(&[&str], &str); 5] = [
     (
         &["start"],

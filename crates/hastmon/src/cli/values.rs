@@ -1,4 +1,4 @@
-//! What options and arguments may be.
+//! Types and parsers for command-line options and arguments.
 
 use std::path::PathBuf;
 use std::str::FromStr;
@@ -15,10 +15,10 @@ pub struct Common {
     /// Configuration
     #[arg(short, long, global = true, value_name = "FILE")]
     pub config: Option<PathBuf>,
-    /// Tell more; twice, tell everything
+    /// Log more; twice to log everything
     #[arg(short, long, global = true, action = ArgAction::Count)]
     pub debug: u8,
-    /// Act as this node, whatever the host is called
+    /// Act as this node instead of the host name
     #[arg(short, long, global = true, value_name = "NAME")]
     pub node: Option<String>,
 }
@@ -28,14 +28,14 @@ pub struct Common {
 pub struct Member {
     /// The name of the host.
     pub name: String,
-    /// Where the others reach it.
+    /// The address at which the other hosts reach it.
     pub address: String,
 }
 
 impl FromStr for Member {
     type Err = &'static str;
 
-    /// With a blank or an equals sign between the two.
+    /// Parses a name and an address, separated by whitespace or `=`.
     fn from_str(words: &str) -> Result<Self, Self::Err> {
         let (name, address) = words
             .split_once(|c: char| c == '=' || c.is_whitespace())
@@ -46,10 +46,10 @@ impl FromStr for Member {
     }
 }
 
-/// Hosts as they are typed: `a=192.0.2.1`, or `a 192.0.2.1`, which the shell makes two words of.
+/// Parses hosts given as `a=192.0.2.1`, or as two arguments, `a 192.0.2.1`.
 ///
 /// # Errors
-/// One of them has no address.
+/// If a host has no address.
 pub(super) fn members(words: &[String]) -> Result<Vec<Member>, String> {
     let mut members = Vec::new();
     let mut rest = words.iter();
@@ -62,72 +62,72 @@ pub(super) fn members(words: &[String]) -> Result<Vec<Member>, String> {
     Ok(members)
 }
 
-/// What the first configuration is made of.
+/// The arguments of `hastmonctl setup`.
 #[derive(Args, Clone, Debug, Default, PartialEq, Eq)]
 pub struct Setup {
     /// Host that votes and runs nothing
     #[arg(long = "witness", value_name = "NAME=ADDR")]
     pub witnesses: Vec<Member>,
-    /// Script that switches another host off
+    /// Script that fences another host
     #[arg(long, value_name = "PATH")]
     pub fence: Option<String>,
     /// Name of the resource
     #[arg(long, value_name = "NAME", default_value = "web")]
     pub resource: String,
-    /// Address that moves with it
+    /// Floating address of the resource
     #[arg(long = "address", value_name = "ADDR/PREFIX")]
     pub addresses: Vec<String>,
-    /// Its unit of systemd
+    /// systemd unit to run
     #[arg(long, value_name = "NAME")]
     pub unit: Option<String>,
-    /// Its program, which stays in the foreground
+    /// Foreground program to run
     #[arg(long, value_name = "COMMAND")]
     pub process: Option<String>,
-    /// Its script
+    /// Script that runs the resource
     #[arg(long, value_name = "PATH")]
     pub exec: Option<String>,
     /// Hosts that can run it, the preferred one first
     #[arg(value_name = "NAME=ADDR")]
     pub words: Vec<String>,
-    /// What those words mean.
+    /// The hosts parsed from `words`.
     #[arg(skip)]
     pub nodes: Vec<Member>,
 }
 
-/// What of the history is to be shown, and how.
+/// The arguments of `hastmonctl history`.
 #[derive(Args, Debug, PartialEq, Eq)]
 pub struct History {
-    // Of the same identity as the option of all commands, which gives its short form up here.
+    // Overrides the global option with the same id, so that `-n` is free for another use here.
     /// Act as this node of the configuration
     #[arg(id = "node", long = "node", value_name = "NAME")]
     pub own_node: Option<String>,
-    /// State directory, whatever the configuration says
+    /// State directory, overriding the configuration
     #[arg(short, long, value_name = "DIR")]
     pub statedir: Option<PathBuf>,
-    /// The last N events alone (with -f: 10)
+    /// Only the last N events (with -f: 10)
     #[arg(short = 'n', long = "lines", value_name = "N", value_parser = lines)]
     pub last: Option<u64>,
-    /// Events since then alone
+    /// Only events since this time
     #[arg(long, value_name = "T")]
     pub since: Option<String>,
-    /// Events of this resource alone
+    /// Only events of this resource
     #[arg(long, value_name = "R")]
     pub resource: Option<String>,
-    /// This level or graver: debug, info, warning, error
+    /// Minimum level: debug, info, warning, error
     #[arg(long, value_name = "L", value_parser = level_parser(), hide_possible_values = true)]
     pub level: Option<Level>,
-    /// Lines of JSON, as hastmonctl(8) describes them
+    /// JSON lines, as described in hastmonctl(8)
     #[arg(long)]
     pub json: bool,
-    /// Go on with what happens from now on
+    /// Keep showing new events
     #[arg(short, long)]
     pub follow: bool,
 }
 
-/// Rounds of one drill, at most: more than anybody waits for.
+/// The maximum number of rounds of one drill; more than anybody would wait for.
 const MAX_ROUNDS: u32 = 1000;
 
-/// Elsewhere `-n` names the node, and so it is typed here.
+/// The error for a non-numeric `-n`. In other commands `-n` names the node, so the message points to `--node`.
 fn no_number(word: &str) -> String {
     if word.starts_with(|c: char| c.is_ascii_digit() || c == '-') {
         return "not a number that it can be".to_string();
@@ -144,14 +144,14 @@ fn rounds(word: &str) -> Result<u32, String> {
     if (1..=MAX_ROUNDS).contains(&rounds) { Ok(rounds) } else { Err(format!("it may be 1 to {MAX_ROUNDS}")) }
 }
 
-/// A drill.
+/// The arguments of `hastmonctl drill`.
 #[derive(Args, Debug, PartialEq, Eq)]
 pub struct Drill {
-    // Of the same identity as the option of all commands, which gives its short form up here.
+    // Overrides the global option with the same id, so that `-n` is free for another use here.
     /// Act as this node of the configuration
     #[arg(id = "node", long = "node", value_name = "NAME")]
     pub own_node: Option<String>,
-    /// So many rounds: there and back
+    /// Number of round trips
     #[arg(short = 'n', long, value_name = "N", default_value_t = 1, value_parser = rounds)]
     pub rounds: u32,
     /// Do not ask
@@ -162,12 +162,12 @@ pub struct Drill {
     pub json: bool,
     /// The resource
     pub resource: String,
-    /// The node to go to
+    /// The target node
     #[arg(value_name = "NODE")]
     pub to: Option<String>,
 }
 
-/// A shell that completes words.
+/// A shell for which completion is available.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum Shell {
     /// bash
@@ -178,12 +178,12 @@ pub enum Shell {
     Fish,
 }
 
-/// Names that a shell may complete.
+/// The kinds of names that a shell can complete.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum Names {
-    /// Those of the resources.
+    /// Resource names.
     Resources,
-    /// Those of the nodes.
+    /// Node names.
     Nodes,
 }
 
@@ -196,10 +196,10 @@ fn level_parser() -> impl TypedValueParser<Value = Level> {
     PossibleValuesParser::new(Level::ALL.map(Level::as_str)).try_map(level)
 }
 
-/// The longest pause that ends by itself: a year.
+/// The longest timed pause: a year.
 const LONGEST_PAUSE: Duration = Duration::from_secs(366 * 24 * 3600);
 
-/// A number with a unit, as in the configuration.
+/// Parses a pause duration: a number with a unit, as in the configuration.
 pub(super) fn span(word: &str) -> Result<Duration, String> {
     let at = word.find(|c: char| !c.is_ascii_digit()).unwrap_or(word.len());
     let (number, unit) = word.split_at(at);

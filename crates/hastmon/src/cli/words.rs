@@ -1,4 +1,4 @@
-//! The commands of hastmonctl as they are typed.
+//! The subcommands of hastmonctl and their arguments.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -17,18 +17,18 @@ use crate::manual;
 #[command(name = "hastmonctl", version, about = help::CTL_ABOUT, after_help = help::CTL_HELP, override_usage = help::CTL_USAGE)]
 #[command(args_override_self = true)]
 pub struct CtlArgs {
-    /// Options that hold for every command.
+    /// Options that apply to every command.
     #[command(flatten)]
     pub common: Common,
-    /// Control socket, whatever the configuration says
+    /// Control socket, overriding the configuration
     #[arg(long, global = true, value_name = "PATH")]
     pub control: Option<PathBuf>,
-    /// What to do.
+    /// The subcommand.
     #[command(subcommand)]
     pub command: CtlCommand,
 }
 
-/// What `hastmonctl` is to do. Names of resources are one at least; "all" stands alone.
+/// A subcommand of `hastmonctl`. A list of resource names is never empty, and "all" is never combined with names.
 #[derive(Debug, PartialEq, Eq, Subcommand)]
 pub enum CtlCommand {
     /// Give resources a role on this node
@@ -59,10 +59,10 @@ pub enum CtlCommand {
     /// Move a resource to another node and back, and measure it
     #[command(after_help = help::DRILL_HELP, override_usage = help::DRILL_USAGE)]
     Drill(Drill),
-    /// Start, stop and take over nothing, in the whole cluster
+    /// Suspend starts, stops and takeovers cluster-wide
     #[command(after_help = help::PAUSE_HELP, override_usage = help::PAUSE_USAGE)]
     Pause {
-        /// Resume by itself after this time
+        /// Resume automatically after this time
         #[arg(long = "for", value_name = "DURATION", value_parser = span)]
         span: Option<Duration>,
         /// Resources, or "all"
@@ -76,39 +76,39 @@ pub enum CtlCommand {
         #[arg(required = true, value_name = "NAME")]
         names: Vec<String>,
     },
-    /// Say why a resource runs where it runs, or why nobody runs it
+    /// Explain why a resource runs where it does, or nowhere
     #[command(after_help = help::EXPLAIN_HELP, override_usage = help::EXPLAIN_USAGE)]
     Explain {
         /// The resource
         resource: String,
     },
-    /// Check the configuration and say what follows from it
+    /// Check the configuration and show its effects
     #[command(after_help = help::CHECK_HELP, override_usage = help::CHECK_USAGE)]
     Check {
-        /// Call status of each script, too
+        /// Also run each script's status
         #[arg(long)]
         run: bool,
         /// As JSON
         #[arg(long)]
         json: bool,
     },
-    /// Try the exec script of a resource that runs nowhere
+    /// Test the exec script of a stopped resource
     #[command(after_help = help::TEST_EXEC_HELP, override_usage = help::TEST_EXEC_USAGE)]
     TestExec {
-        /// It runs nowhere, whatever can be known
+        /// Confirm that it runs on no node
         #[arg(long)]
         yes: bool,
         /// The resource
         resource: String,
     },
-    /// Put a newly installed version into force, under what runs
+    /// Switch to the installed version without interruption
     #[command(after_help = help::UPGRADE_HELP, override_usage = help::UPGRADE_USAGE)]
     Upgrade {
-        /// Do nothing where that takes a pause
+        /// Do nothing if a pause would be needed
         #[arg(long)]
         no_pause: bool,
     },
-    /// End the daemon and leave running what runs: another one follows
+    /// End the daemon for a restart; resources keep running
     #[command(after_help = help::LEAVE_HELP, override_usage = help::LEAVE_USAGE)]
     Leave {
         /// Only when systemd restarts the unit that calls this
@@ -137,7 +137,7 @@ pub enum CtlCommand {
         /// As JSON
         #[arg(long, conflicts_with = "watch")]
         json: bool,
-        /// As they change: the same as the command watch
+        /// Show live changes, like the watch command
         #[arg(short, long)]
         watch: bool,
         /// One line and an exit code, for Nagios and the like
@@ -150,7 +150,7 @@ pub enum CtlCommand {
     /// Show resources, nodes and events as they change
     #[command(after_help = help::WATCH_HELP, override_usage = help::WATCH_USAGE)]
     Watch {
-        /// State directory, whatever the configuration says
+        /// State directory, overriding the configuration
         #[arg(short, long, value_name = "DIR")]
         statedir: Option<PathBuf>,
         /// Resources; none, or "all", for every one of this node
@@ -160,13 +160,13 @@ pub enum CtlCommand {
     /// Show what has happened on this node
     #[command(after_help = help::HISTORY_HELP, override_usage = help::HISTORY_USAGE)]
     History(History),
-    /// Have the daemon read its configuration again
+    /// Make the daemon reload its configuration
     #[command(after_help = help::RELOAD_HELP, override_usage = help::RELOAD_USAGE)]
     Reload,
     /// Check the configuration and print it as understood
     #[command(after_help = help::DUMP_HELP, override_usage = help::DUMP_USAGE)]
     Dump {
-        /// In as few lines as mean the same
+        /// Print the shortest equivalent form
         #[arg(long)]
         short: bool,
         /// With --short: write it there, with its secrets

@@ -1,4 +1,4 @@
-//! The conversation of hastmonctl with a daemon over its control socket, and with who types.
+//! hastmonctl's client for the daemon's control socket, and helpers for output and confirmation prompts.
 
 use std::io::{self, BufRead as _, IsTerminal as _, Read, Write};
 use std::os::unix::net::UnixStream;
@@ -19,21 +19,21 @@ use crate::ctl::upgrade::service::how_to_start;
 use crate::history::since;
 use crate::os::{clock, sysexits};
 
-/// A daemon that has not answered after this time is stuck: it never waits for anything itself.
+/// A daemon that has not replied within this time is stuck, because it never blocks.
 const ANSWER_TIME: Duration = Duration::from_secs(10);
 
-/// The history can be read without a daemon: one that is stuck is not waited for so long.
+/// A shorter timeout for `About`, because commands such as `history` also work without a daemon.
 const ABOUT_TIME: Duration = Duration::from_secs(2);
 
-/// A daemon that has died is started again by its service manager, or by the process that its workers come from: after a second at most, and it takes a
-/// moment to answer. Nobody who types waits for longer without a word.
+/// How long to wait for a dead daemon to be restarted. The service manager or the fork server restarts it within a
+/// second, and it needs a moment before it replies. A longer silent wait would annoy the user.
 const RESTART_TIME: Duration = Duration::from_secs(3);
-/// How often is tried meanwhile.
+/// The interval between connection attempts while waiting for a restart.
 const TRY_EVERY: Duration = Duration::from_millis(50);
-/// Sockets that a file with errors names, and that are tried: a daemon that hangs behind one is waited for.
+/// The maximum number of sockets tried from a configuration with errors. Each hanging daemon costs a timeout.
 const MAX_TRIED: usize = 16;
 
-/// Why a command of hastmonctl has come to nothing.
+/// Why a hastmonctl command failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ControlError {
     #[error(transparent)]
@@ -88,14 +88,14 @@ impl ControlError {
     }
 }
 
-/// What a daemon has to be started with to be the one that this process asks for. Set at the beginning, and for what is told alone.
+/// The options that start the daemon this process talks to. Set once at startup and used only in messages.
 pub(super) static OPTIONS: OnceLock<String> = OnceLock::new();
 
-/// The state directory: the one that the daemon uses, which may have been started with another one than the file names; without a daemon that of
-/// the file. `control`: where the daemon is, if not where the file says.
+/// The state directory of the running daemon, which may differ from the configured one. Without a daemon, the
+/// configured one. `control` overrides the configured control socket.
 ///
 /// # Errors
-/// No daemon says so, and the file cannot be read.
+/// If no daemon replies and the configuration cannot be loaded.
 pub(crate) fn statedir(control: Option<&Path>, config: Result<Config, LoadError>) -> Result<PathBuf, LoadError> {
     let of_file = config.as_ref().ok().map(|config| Path::new(&config.control));
     let usual = config.is_err().then_some(Path::new(DEFAULT_CONTROL));
@@ -105,10 +105,11 @@ pub(crate) fn statedir(control: Option<&Path>, config: Result<Config, LoadError>
     }
 }
 
-/// The same while the file has errors, `brief`: without a daemon that runs, the directory is the one that the file seems to name. Who asks is told.
+/// The state directory when the configuration has errors, summarized in `brief`. Without a running daemon, it is
+/// guessed from the file and a warning is logged.
 ///
 /// # Errors
-/// The file cannot be read.
+/// If the file cannot be read.
 pub(crate) fn statedir_in_spite(args: &CtlArgs, brief: &str) -> Result<PathBuf, LoadError> {
     let control = args.control.clone().or_else(|| control_of_running(args));
     if let Some(about) = control.as_deref().and_then(about) {
@@ -121,12 +122,13 @@ pub(crate) fn statedir_in_spite(args: &CtlArgs, brief: &str) -> Result<PathBuf, 
     Ok(statedir.into())
 }
 
-/// What a daemon says of itself, if there is one.
+/// The daemon's information about itself, or `None` if no daemon replies.
 pub(crate) fn about(control: &Path) -> Option<AboutReply> {
     converse(send(control, &Request::About, Some(ABOUT_TIME)), control, AboutReply::decode).ok()
 }
 
-/// The process of the daemon, as the system tells it: one of the last release does not say what it uses.
+/// The daemon's PID from the socket's peer credentials. Needed for the previous release, which does not report its
+/// state directory.
 #[cfg(target_os = "linux")]
 pub(crate) fn process_at(control: &Path) -> Option<u32> {
     let daemon = rustix::net::sockopt::socket_peercred(UnixStream::connect(control).ok()?).ok()?;
@@ -138,7 +140,7 @@ pub(crate) const fn process_at(_: &Path) -> Option<u32> {
     None
 }
 
-/// What the daemon says of resources; for those who do without when there is none.
+/// Queries the status of resources without waiting for a restart, for callers that can work without a daemon.
 pub(crate) fn status(control: &Path, names: &[String]) -> Result<Vec<Entry<ResourceStatus>>, String> {
     let request = Request::Status { resources: names.to_vec() };
     let reply = converse(send(control, &request, Some(ANSWER_TIME)), control, StatusReply::decode);
@@ -155,7 +157,7 @@ pub(crate) fn control_path(args: &CtlArgs) -> Result<PathBuf, ControlError> {
     }
 }
 
-/// The same, to ask the daemon that runs: a file with errors does not concern it.
+/// The control socket of the running daemon. Errors in the configuration file are only a warning if a daemon is found.
 pub(crate) fn control_in_use(args: &CtlArgs) -> Result<PathBuf, ControlError> {
     match control_path(args) {
         Err(ControlError::Load(LoadError::Faulty { brief, report })) => match control_of_running(args) {
@@ -171,7 +173,8 @@ pub(crate) fn control_in_use(args: &CtlArgs) -> Result<PathBuf, ControlError> {
     }
 }
 
-/// Below the errors of a file, for who has not asked about the file. One that runs may have a control socket that is not to be found in it.
+/// Advice shown below the configuration errors when no daemon was found. A daemon may be running on a socket that the
+/// file does not name.
 fn faulty_advice() -> String {
     format!(
         "No hastmon answers here, neither where this file seems to say nor on {DEFAULT_CONTROL}, and with these errors none starts.\n\
@@ -179,7 +182,7 @@ fn faulty_advice() -> String {
     )
 }
 
-/// Where the daemon of this node answers, as far as the file can be understood, or else where it is usually.
+/// Finds this node's running daemon: on a socket that the file seems to name, or else on the default socket.
 pub(crate) fn control_of_running(args: &CtlArgs) -> Option<PathBuf> {
     let source = Source::new(&args.common).ok()?;
     let is_ours = |path: &String| {
@@ -190,7 +193,7 @@ pub(crate) fn control_of_running(args: &CtlArgs) -> Option<PathBuf> {
     named.or_else(usual).map(PathBuf::from)
 }
 
-/// A reader who is gone (`hastmonctl status | head -1`) wanted no more of it.
+/// Writes to stdout. A closed pipe, as in `hastmonctl status | head -1`, is not an error.
 pub(crate) fn print(text: &str) -> Result<(), ControlError> {
     match io::stdout().write_all(text.as_bytes()) {
         Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(error.into()),
@@ -198,15 +201,15 @@ pub(crate) fn print(text: &str) -> Result<(), ControlError> {
     }
 }
 
-/// Prints what has come of a command that went well; its exit code.
+/// Prints the result of a successful command and returns its exit code.
 pub(crate) fn done(text: &str) -> Result<u8, ControlError> {
     print(text).map(|()| sysexits::OK)
 }
 
-/// Warns the operator, and has him or her type yes to what is about to be done. Without a terminal there is nobody to ask.
+/// Prints a warning and asks the operator to type yes. Returns `false` if there is no terminal.
 ///
 /// # Errors
-/// The terminal cannot be read.
+/// If the terminal cannot be read.
 pub(crate) fn confirms(warning: &str, if_what: &str, to_what: &str) -> io::Result<bool> {
     eprint!("{warning}");
     if !io::stdin().is_terminal() {
@@ -223,12 +226,12 @@ pub(crate) fn confirms(warning: &str, if_what: &str, to_what: &str) -> io::Resul
     Ok(confirms)
 }
 
-/// One question, one answer, which takes no time.
+/// Sends a request that the daemon answers at once, and returns the reply.
 pub(crate) fn ask<T>(path: &Path, request: &Request, decode: fn(&List) -> Result<T, Lacks>) -> Result<T, ControlError> {
     ask_within(path, request, decode, Some(ANSWER_TIME))
 }
 
-/// The same of one that may take time. Waits for a daemon that is being started again.
+/// Sends a request with a custom reply timeout. Waits for a daemon that is being restarted.
 pub(crate) fn ask_within<T>(
     path: &Path,
     request: &Request,
@@ -240,7 +243,7 @@ pub(crate) fn ask_within<T>(
         let patience = RESTART_TIME.saturating_sub(clock::now().since(began));
         let stream = say(connect(path, patience)?, path, request, answer_time);
         match converse(stream, path, decode) {
-            // It died before it had read what was said: nothing has come of it.
+            // The daemon died before it read the request, so it is safe to retry.
             Err(ControlError::Unread { .. }) if clock::now().since(began) < RESTART_TIME => {}
             reply => return reply,
         }
@@ -260,7 +263,7 @@ fn converse<T>(
     decode(&reply).map_err(|error| no_answer(error.to_string()))
 }
 
-/// Asks the daemon to end, and waits until it has; says whether it does.
+/// Asks the daemon to exit and waits for that. Returns `false` if it replies instead of exiting.
 pub(crate) fn end_daemon(path: &Path, request: &Request, time: Duration) -> Result<bool, ControlError> {
     let mut stream = send(path, request, Some(time))?;
     match stream.read(&mut [0]) {
@@ -270,12 +273,13 @@ pub(crate) fn end_daemon(path: &Path, request: &Request, time: Duration) -> Resu
     }
 }
 
-/// Asks a daemon that is there, or nobody.
+/// Connects and sends a request, without waiting for a restart.
 fn send(path: &Path, request: &Request, answer_time: Option<Duration>) -> Result<UnixStream, ControlError> {
     say(connect(path, Duration::ZERO)?, path, request, answer_time)
 }
 
-/// Tries again for so long while the daemon has died: its socket is there, and nobody listens.
+/// Connects to the daemon. Retries for up to `patience` if it has died, meaning that its socket exists but nobody
+/// listens.
 fn connect(path: &Path, patience: Duration) -> Result<UnixStream, ControlError> {
     let began = clock::now();
     let mut has_died = false;
@@ -316,7 +320,7 @@ fn say(
     Ok(stream)
 }
 
-/// What it means that nobody can be asked, and what to do. The socket of a daemon that was killed stays where it was.
+/// Explains a connection error and what to do about it. A killed daemon leaves its socket behind.
 fn why_unreachable(error: &io::Error, how_to_start: impl Fn() -> String) -> String {
     match error.kind() {
         io::ErrorKind::PermissionDenied => {
@@ -355,7 +359,7 @@ fn receive(stream: &mut impl Read) -> io::Result<List> {
     List::decode(&body).map_err(io::Error::other)
 }
 
-/// Who is at the keyboard, as far as that is known: to be shown to others, and for nothing else.
+/// The operator's user name, as far as it is known. For display only.
 pub(crate) fn operator() -> String {
     let name = ["SUDO_USER", "USER", "LOGNAME"].into_iter().find_map(|name| std::env::var(name).ok());
     name.unwrap_or_else(|| match rustix::process::getuid().as_raw() {
@@ -372,10 +376,10 @@ mod tests {
     fn a_daemon_that_is_started_again_is_waited_for_and_one_that_never_ran_is_not() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("control");
-        // It would never end.
+        // This would hang if a missing socket were waited for.
         assert!(connect(&path, Duration::MAX).is_err());
         drop(std::os::unix::net::UnixListener::bind(&path).unwrap());
-        // The child of another test may have a copy of it, between its fork and its exec.
+        // Another test's child process may hold a copy of the listener between its fork and exec.
         while connect(&path, Duration::ZERO).is_ok() {}
         std::thread::scope(|scope| {
             let asks = scope.spawn(|| connect(&path, Duration::from_secs(3600)).is_ok());

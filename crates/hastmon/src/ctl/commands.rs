@@ -1,4 +1,5 @@
-//! hastmonctl: asks the daemon over its control socket and shows the answer as hastmon 0.3 did.
+//! Runs the hastmonctl commands. Most query the daemon over its control socket and print the reply in the format of
+//! hastmon 0.3.
 
 use std::collections::BTreeSet;
 use std::io::{self, IsTerminal as _};
@@ -30,17 +31,17 @@ use crate::history::since;
 use crate::manual;
 use crate::os::{clock, log as log_sink, sysexits};
 
-/// The same of one that reads its configuration, and looks whether the new parts can work: both may hang.
+/// The reply timeout for a reload. The daemon reads its configuration and checks the new parts, and both may hang.
 const RELOAD_TIME: Duration = Duration::from_secs(30);
 
-/// After this time a resource whose node has become primary is starting, or waits for something.
+/// How long to wait for a new primary to begin starting a resource before reporting why it has not.
 const START_TIME: Duration = Duration::from_secs(2);
-/// How often is looked meanwhile.
+/// The polling interval while waiting for a start.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
-/// Of so many resources it is said what they wait for: it is the same for most.
+/// The maximum number of resources whose reason for waiting is printed. It is usually the same for all.
 const MOST_TOLD: usize = 5;
 
-/// What the operator has to know before a primary does without a majority.
+/// The warning shown before a node is forced to be primary without a majority.
 const FORCE_WARNING: &str = "\
 With --force this node starts the resource without asking whether another one runs it.
 Do that only when the other nodes are certainly off: switched off, or cut off from everything that the resource
@@ -48,7 +49,7 @@ writes to. A node that merely does not answer may run it, and what two nodes wri
 when they hear each other again, this one goes on and the other one is stopped.
 ";
 
-/// Runs hastmonctl; the exit code is that of the process.
+/// Runs hastmonctl and returns the process exit code.
 pub fn main(args: &CtlArgs) -> ExitCode {
     log_sink::init(args.common.debug);
     client::OPTIONS.get_or_init(|| options(&args.common));
@@ -100,7 +101,7 @@ fn run(args: &CtlArgs) -> Result<u8, ControlError> {
         CtlCommand::CompleteNames { of } => complete_names(args, *of),
         CtlCommand::Switchover { resource, to } => {
             let request = Request::Switchover { resource: resource.clone(), to: to.clone() };
-            // As long as `stop` and `start` take: the daemon knows their time limits.
+            // No timeout here: the daemon enforces the time limits of `stop` and `start`.
             let reply = ask_within(&control_in_use(args)?, &request, SwitchoverReply::decode, None)?;
             print(&steps_text(&reply.steps))?;
             reply.outcome.map(|()| sysexits::OK).map_err(ControlError::Refused)
@@ -110,7 +111,7 @@ fn run(args: &CtlArgs) -> Result<u8, ControlError> {
         CtlCommand::History(history) => show_history(args, history),
         CtlCommand::Pause { span, names } => {
             let request = Request::Pause { resources: names.clone(), by: operator(), span: *span };
-            // The daemon knows how long it waits for the others.
+            // No timeout here: the daemon limits its own wait for the other nodes.
             let reply = ask_within(&control_in_use(args)?, &request, PauseReply::decode, None)?;
             show_pause_reply(&reply)
         }
@@ -134,7 +135,7 @@ fn shorten_file(args: &CtlArgs, output: Option<&Path>) -> Result<u8, ControlErro
     Ok(sysexits::OK)
 }
 
-/// `yes`: the operator has said already that no other node runs them.
+/// Runs `hastmonctl role`. `yes`: the operator has already confirmed that no other node runs the resources.
 fn set_role(args: &CtlArgs, role: Role, names: &[String], force: bool, yes: bool) -> Result<u8, ControlError> {
     let to_what = || format!("start here without a majority: {}", names.join(", "));
     if force && !yes && !confirms(FORCE_WARNING, "you are sure", &to_what())? {
@@ -145,14 +146,14 @@ fn set_role(args: &CtlArgs, role: Role, names: &[String], force: bool, yes: bool
     let reply = ask(&control, &request, RoleReply::decode)?;
     let code = show_role_reply(&reply);
     tell_unknown(&control, &reply);
-    // Scripts want no delay, and read no words.
+    // Only on a terminal: scripts should not be delayed for a message that they do not read.
     if code == sysexits::OK && role == Role::Primary && io::stderr().is_terminal() {
         tell_what_waits(&control, names);
     }
     Ok(code)
 }
 
-/// Says of resources that this node is to run why they are not started, unless they are in a moment.
+/// Waits briefly for the resources to begin starting here, then logs why any have not.
 fn tell_what_waits(control: &Path, names: &[String]) {
     let until = clock::now() + START_TIME;
     while let Ok(entries) = status(control, names) {
@@ -200,7 +201,8 @@ fn probe(args: &CtlArgs, names: &[String]) -> Result<u8, ControlError> {
     Ok(code)
 }
 
-/// Says in words which of the names stand for nothing: scripts read the number.
+/// Logs a readable error for each unknown resource name. The regular output has only the error number, which scripts
+/// parse.
 fn tell_unknown<T>(control: &Path, reply: &Reply<T>) {
     let Reply::Entries(entries) = reply else { return };
     let is_unknown = |entry: &&Entry<T>| matches!(entry.outcome, Err(error) if error == ErrorCode::NoEntry.to_wire());
@@ -217,13 +219,13 @@ fn tell_unknown<T>(control: &Path, reply: &Reply<T>) {
 fn explain(args: &CtlArgs, resource: &str) -> Result<u8, ControlError> {
     let request = Request::Explain { resource: resource.to_string() };
     let sentences = ask(&control_in_use(args)?, &request, ExplainReply::decode)?.0.map_err(ControlError::Refused)?;
-    // A host without a zone has the times of UTC, by another name.
+    // Use UTC on a host whose time zone is unknown.
     let zone = Some(TimeZone::system()).filter(|zone| !zone.is_unknown());
     done(&view::sentences(&sentences, &zone.unwrap_or(TimeZone::UTC)))
 }
 
 fn complete_names(args: &CtlArgs, of: Names) -> Result<u8, ControlError> {
-    // Whoever presses Tab wants names, and no errors.
+    // Shell completion must not print errors.
     if let Ok((config, _)) = Source::new(&args.common).and_then(|source| source.read()) {
         let found: BTreeSet<&str> = match of {
             Names::Resources => config.resources.iter().map(|resource| resource.name.as_str()).collect(),
@@ -248,7 +250,7 @@ fn reload(args: &CtlArgs) -> Result<u8, ControlError> {
     Ok(sysexits::CONFIG)
 }
 
-/// With `-f`, so many events of before are shown.
+/// The number of past events shown with `-f`.
 const LAST_BEFORE: u64 = 10;
 
 fn show_history(args: &CtlArgs, history: &cli::History) -> Result<u8, ControlError> {
@@ -257,12 +259,12 @@ fn show_history(args: &CtlArgs, history: &cli::History) -> Result<u8, ControlErr
         .as_ref()
         .map(|text| since::parse(text, &jiff::Zoned::now()).ok_or_else(|| ControlError::NoTime(text.clone())));
     let wanted = Wanted { since_ms: since.transpose()?, resource: history.resource.clone(), level: history.level };
-    // What is wrong with the file is for other commands to tell.
+    // Configuration errors are left to other commands to report.
     let config = Source::new(&args.common).and_then(|source| source.read()).map(|(config, _)| config);
     if let (Some(name), Ok(config)) = (&history.resource, &config)
         && config.resource(name).is_none()
     {
-        // It may have been one: its events are shown.
+        // Only a warning: the resource may have existed earlier, so its events are still shown.
         log::warn!("{}", no_resource(name, config.resources.iter().map(|resource| resource.name.as_str())));
     }
     let path = match (&history.statedir, config) {

@@ -1,4 +1,5 @@
-//! Calls an exec script for an operator: once, or through its whole contract. The processes are those that a worker would start.
+//! Runs an exec script for an operator: once, or through a test of its whole contract. The script is started as a
+//! worker would start it.
 
 use std::fmt::Write as _;
 use std::io;
@@ -16,30 +17,30 @@ use crate::os::{clock, process};
 use crate::parts::AFTER_TRIAL;
 use crate::script::{exit_of, group_of, prepare, printable, why_not_started};
 
-/// An event that no version of hastmon will have.
+/// An event name that no version of hastmon will use.
 const NO_EVENT: &str = "no-such-event";
-/// Output that is shown of one call, in bytes.
+/// The maximum output shown for one run, in bytes.
 const MAX_OUTPUT: usize = 4096;
-/// The variable by which what a trial has started is known. It has the number of this process.
+/// The environment variable that marks processes started by a test run. Its value is this process's PID.
 const MARK: &str = "HASTMON_TRIAL";
-/// What was told to end is gone so soon after that, as a rule.
+/// A process that was told to stop has usually exited after this time.
 const GONE_TIME: Duration = Duration::from_millis(100);
-/// How long after the end of a call is waited for those who hold its output open.
+/// How long to wait after a run for other processes to close its output.
 const OUTPUT_TIME: Duration = Duration::from_millis(200);
 
-/// What came of one call.
+/// The result of one script run.
 #[derive(Debug)]
 pub(crate) struct Ran {
     event: String,
-    /// Of parts, which say themselves what their exit code is about.
+    /// The resource consists of parts, which explain their exit codes themselves.
     is_of_parts: bool,
     pub(crate) exit: Exit,
-    /// It had to be ended.
+    /// The run exceeded its time limit and was terminated.
     pub(crate) timed_out: bool,
     pub(crate) took: Duration,
-    /// What it printed.
+    /// The combined stdout and stderr.
     pub(crate) output: String,
-    /// Something that it has left running holds its output open.
+    /// A process left behind by the run still holds its output open.
     pub(crate) holds_output: bool,
 }
 
@@ -48,7 +49,7 @@ impl Ran {
         !self.timed_out && self.exit == Exit::Code(code)
     }
 
-    /// How it ended, in words; of `status` with what its exit code means.
+    /// Describes how the run ended. For `status`, this includes the meaning of the exit code.
     pub(crate) fn how(&self) -> String {
         let took = self.took.as_secs_f64();
         let has_meaning = self.event == Hook::Status.name() && !self.is_of_parts;
@@ -65,10 +66,10 @@ impl Ran {
     }
 }
 
-/// Calls the script once.
+/// Runs the script once.
 ///
 /// # Errors
-/// The system has no means for it.
+/// If the runtime, the pipe or the command cannot be set up, or waiting for the process fails.
 pub(crate) fn call(resource: &Resource, node: &str, event: &str, limit: Duration) -> io::Result<Ran> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(call_once(resource, node, event, limit))
@@ -98,7 +99,7 @@ async fn call_once(resource: &Resource, node: &str, event: &str, limit: Duration
         holds_output: false,
     };
     let spawned = command.spawn();
-    // It holds the writing end of the pipe.
+    // The command holds the write end of the pipe.
     drop(command);
     let mut child = match spawned {
         Ok(child) => child,
@@ -124,7 +125,7 @@ async fn call_once(resource: &Resource, node: &str, event: &str, limit: Duration
     };
     let ran = ran(exit_of(status));
     if timed_out {
-        // What its first process has left would go on beside the next call.
+        // Kill the rest of the process group, which would otherwise overlap with the next run.
         signal(Signal::KILL);
     }
     let drained =
@@ -133,7 +134,7 @@ async fn call_once(resource: &Resource, node: &str, event: &str, limit: Duration
     Ok(Ran { timed_out, output: printable::text(&String::from_utf8_lossy(&text)), holds_output, ..ran })
 }
 
-/// Reads what there is; says whether there may be more.
+/// Reads the available output. Returns whether more may follow.
 async fn read_some(output: &mut (impl AsyncRead + Unpin), text: &mut Vec<u8>) -> bool {
     let mut chunk = [0; 1024];
     match output.read(&mut chunk).await {
@@ -146,19 +147,19 @@ async fn read_some(output: &mut (impl AsyncRead + Unpin), text: &mut Vec<u8>) ->
     }
 }
 
-/// What came of the whole contract.
+/// The result of a contract test.
 #[derive(Debug)]
 pub(crate) struct Contract {
-    /// A line for each call, with its output where it breaks the contract.
+    /// A line for each run, with its output if it violates the contract.
     pub(crate) text: String,
-    /// How often it was broken.
+    /// The number of violations.
     pub(crate) breaks: u32,
 }
 
-/// Goes through the contract of the script of a resource that does not run.
+/// Tests the script of a stopped resource against the hook contract.
 ///
 /// # Errors
-/// The system has no means for it.
+/// If the system cannot set up or wait for a run.
 pub(crate) fn contract(resource: &Resource, node: &str) -> io::Result<Contract> {
     let mut trial = Trial { resource, node, found: Contract { text: String::new(), breaks: 0 } };
     if !trial.step("status", 1, "it must exit with 1 while the resource does not run")? {
@@ -215,10 +216,10 @@ struct Trial<'a> {
     found: Contract,
 }
 
-/// A process that an earlier call of this trial has begun, as ps(1) shows it.
+/// A process that an earlier run of this test started and that is still running, as PID and command line.
 fn left_running() -> Option<String> {
     let entry = [format!("{MARK}={}", std::process::id())];
-    // Not every system shows that.
+    // Not every system exposes the environment of processes.
     let first = || process::marked(&entry, None).ok()?.into_iter().map(|found| found.process).next();
     first()?;
     crate::ctl::sleep(GONE_TIME);
@@ -269,7 +270,8 @@ impl Trial<'_> {
         Ok(is_kept)
     }
 
-    /// A script that breaks the contract may have left something running.
+    /// Runs a final `stop`, because a faulty script may have left something running. Returns whether `status` then
+    /// reports stopped.
     fn last_status(&self) -> io::Result<bool> {
         call(self.resource, self.node, "stop", self.resource.stop_timeout)?;
         Ok(call(self.resource, self.node, "status", self.resource.status_timeout)?.is(1))

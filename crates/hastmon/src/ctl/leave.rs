@@ -1,5 +1,6 @@
-//! `hastmonctl leave`: the daemon ends, and what runs goes on until it is started again. The unit of systemd calls it when it is restarted. Whenever it
-//! is in doubt whether another daemon follows, it does nothing, and who has called it stops the daemon in order.
+//! `hastmonctl leave`: makes the daemon exit while its resources keep running until it is restarted. The systemd unit
+//! calls this on restart. If it is unsure that another daemon will follow, it does nothing, and the caller stops the
+//! daemon normally.
 
 use std::io;
 use std::path::Path;
@@ -14,17 +15,17 @@ use crate::config_file::Source;
 use crate::ctl::client::{ControlError, about, ask, control_path, end_daemon, print};
 use crate::os::sysexits;
 
-/// The daemon writes the last lines of its history before it ends.
+/// How long to wait for the daemon to exit. It flushes its history first.
 const LONGEST_END: Duration = Duration::from_secs(10);
 const UNIT: &str = "hastmon.service";
 
-/// Runs the command; the exit code is that of the process. `for_service`: the service manager ends the daemon, and it depends on the reason whether it
-/// shall leave.
+/// Runs the command and returns the process exit code. `for_service`: the service manager is stopping the daemon, which
+/// leaves only if this is a restart.
 pub(crate) fn leave(args: &CtlArgs, for_service: bool) -> Result<u8, ControlError> {
     if for_service && !is_restarted().unwrap_or(false) {
         return Ok(sysexits::OK);
     }
-    // One that the next daemon refuses would leave what runs without anybody.
+    // If the next daemon rejected the configuration, the running resources would be left unmanaged.
     if for_service || args.control.is_none() || args.common.config.is_some() {
         Source::new(&args.common)?.load().inspect_err(|_| {
             log::error!(
@@ -46,7 +47,7 @@ pub(crate) fn leave(args: &CtlArgs, for_service: bool) -> Result<u8, ControlErro
         return Ok(sysexits::OK);
     }
     if !leaves {
-        // One that is not there at all is told of as by any command.
+        // If there is no daemon at all, fail with the usual error.
         ask(&control, &Request::Status { resources: Vec::new() }, StatusReply::decode)?;
         log::error!(
             "The daemon that runs here cannot leave its resources running without a pause: it is of an earlier version, or runs with --legacy-peers. \
@@ -67,14 +68,14 @@ pub(crate) fn leave(args: &CtlArgs, for_service: bool) -> Result<u8, ControlErro
     Ok(sysexits::OK)
 }
 
-/// Ends a daemon that can leave; says whether it does.
+/// Asks a daemon that supports `leave` to exit. Returns whether it did.
 pub(crate) fn end(control: &Path) -> Result<bool, ControlError> {
     end_daemon(control, &Request::Leave, LONGEST_END)
 }
 
-/// Whether systemd stops the unit to start it again, and leaves alone what belongs to it.
+/// Whether systemd is stopping the unit for a restart, and will leave its other processes alive.
 fn is_restarted() -> io::Result<bool> {
-    // Without a main process it has died, and there is nobody to ask.
+    // Without a main process, the daemon has died and cannot be asked.
     if std::env::var_os("MAINPID").is_none() {
         return Ok(false);
     }
@@ -86,7 +87,7 @@ fn is_restarted() -> io::Result<bool> {
     Ok(keeps_workers && has_restart_job(&ask(&["list-jobs", "--no-legend", "--plain"])?))
 }
 
-/// Number, unit, type and state of each job.
+/// Whether the job list has a restart of our unit. Each line has number, unit, type and state.
 fn has_restart_job(jobs: &str) -> bool {
     jobs.lines()
         .map(|line| line.split_whitespace().collect::<Vec<_>>())

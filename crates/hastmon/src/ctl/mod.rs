@@ -1,5 +1,6 @@
-//! hastmonctl: `commands.rs` leads from the command line to a file or folder for each command, and `client.rs` asks the daemon.
-//! It shares the configuration, the history and the parts with the daemon. Neither daemon nor worker uses anything of this room.
+//! hastmonctl. `commands.rs` dispatches the command line to a module for each command, and `client.rs` talks to the
+//! daemon. The code for the configuration, the history and the parts is shared with the daemon. Neither the daemon nor
+//! the worker uses this module.
 
 mod check;
 mod client;

@@ -1,4 +1,4 @@
-//! Asks the daemons of the other nodes what they say of a resource, with the secret of the file. Decides nothing.
+//! Queries the other nodes' daemons for the status of a resource, authenticated with the configured secret.
 
 use std::net::IpAddr;
 
@@ -14,14 +14,14 @@ use crate::net::{Dialer, literal};
 use crate::resolver::Resolver;
 use crate::ways::Call;
 
-/// Friends that are asked: nodes may be among them, and other hosts, which are not missed. As many as a worker calls.
+/// The maximum number of friends queried. Friends may be nodes, or other hosts whose silence does not matter.
 const MAX_FRIENDS_ASKED: usize = 64;
 
-/// Each other node of the resource with what it says of it, or why it says nothing.
+/// Each other node of the resource with its status reply, or the reason why there is none.
 pub(crate) fn ask_others(config: &Config, resource: &Resource) -> Result<Vec<Answer>, ControlError> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let answers = LocalSet::new().block_on(&runtime, ask_all(config, resource));
-    // A look-up that hangs is not waited for.
+    // Do not wait for a hanging DNS lookup.
     runtime.shutdown_background();
     let me = resource.own_name(&config.node);
     let of = |node: &String| {
@@ -38,7 +38,7 @@ pub(crate) fn ask_others(config: &Config, resource: &Resource) -> Result<Vec<Ans
     Ok(resource.nodes.iter().filter(|node| *node != me).map(of).collect())
 }
 
-/// What is said at each address at which another node may be.
+/// Queries every address at which another node may be.
 async fn ask_all(config: &Config, resource: &Resource) -> Vec<(Address, Result<ResourceStatus, Reason<NoContact>>)> {
     let source: Option<IpAddr> = match config.listen.host {
         Host::Ip(ip) if !ip.is_unspecified() => Some(ip),
@@ -54,7 +54,7 @@ async fn ask_all(config: &Config, resource: &Resource) -> Vec<(Address, Result<R
     for address in resource.remotes.iter().chain(resource.friends.iter().take(MAX_FRIENDS_ASKED)).cloned() {
         let (dialer, key, hello, timeout) = (dialer.clone(), resource.key.clone(), hello.encode(), resource.timeout);
         asked.spawn_local(async move {
-            // An answer counts for the node that it names, at whatever address that is.
+            // A reply counts for the node that it names, whichever address it came from.
             let call = Call { dialer, address: address.clone(), not_there: Vec::new(), key, hello, timeout };
             (address, ask(call).await)
         });

@@ -6,7 +6,7 @@ use hastmon_core::wire::reply::{Entry, ResourceStatus};
 use crate::ctl::view;
 use crate::script::printable;
 
-/// What is said, and with which exit code.
+/// The plugin status; its value is the exit code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Verdict {
     Ok = 0,
@@ -26,13 +26,14 @@ impl Verdict {
     }
 }
 
-/// The line, and the exit code. `found`: what the daemon says, or why it does not: then nothing fails over.
+/// The output line and the exit code. `found`: the daemon's status, or why there is none. That is critical, because
+/// nothing fails over without a daemon.
 pub(crate) fn line(found: Result<&[Entry<ResourceStatus>], &str>) -> (String, u8) {
     let (verdict, text) = match found {
         Err(why) => (Verdict::Critical, why.lines().collect::<Vec<_>>().join(" ")),
         Ok(entries) => judge(entries),
     };
-    // What stands behind it is the plugin's figures.
+    // In plugin output, `|` starts the performance data.
     let text = printable::line(&text).replace('|', "/");
     (format!("{}: {text}\n", verdict.as_str()), verdict as u8)
 }
@@ -43,7 +44,7 @@ fn judge(entries: &[Entry<ResourceStatus>]) -> (Verdict, String) {
     if !unknown.is_empty() {
         return (Verdict::Unknown, format!("no resource of this node: {}", unknown.join(", ")));
     }
-    // The troubles are in the detail. Without it, having none proves nothing.
+    // Problems are reported in the detail, so a reply without it does not show that all is well.
     let lacks_detail = |entry: &&Entry<ResourceStatus>| matches!(&entry.outcome, Ok(status) if status.detail.is_none());
     if let Some(Entry { resource, .. }) = entries.iter().find(lacks_detail) {
         return (
@@ -62,7 +63,8 @@ fn judge(entries: &[Entry<ResourceStatus>]) -> (Verdict, String) {
     (verdict, troubles.into_iter().fold(counts, |text, (_, trouble)| text + "; " + &trouble))
 }
 
-/// A node in the role init has no trouble of its own with a resource that nobody runs. Among originals it hears of no primary, so it cannot tell.
+/// Reports a resource in role init that runs nowhere, which the daemon does not list as a problem. With legacy nodes it
+/// is only a warning, because an init node receives nothing from the primary.
 fn off_and_unheard(entry: &Entry<ResourceStatus>) -> Option<(bool, String)> {
     let status = entry.outcome.as_ref().ok().filter(|status| status.role == Role::Init && !view::runs(status))?;
     let has_lease = status.detail.as_ref().is_some_and(|detail| detail.voters > 0);

@@ -1,4 +1,4 @@
-//! What hastmonctl shows of the answers of a daemon, as hastmon 0.3 did.
+//! Formats the daemon's replies for hastmonctl, compatibly with hastmon 0.3.
 
 use std::fmt::Write as _;
 use std::time::Duration;
@@ -10,10 +10,10 @@ use crate::ctl::client::{ControlError, print};
 use crate::ctl::view;
 use crate::os::{log as log_sink, sysexits};
 
-/// Names that are told when one of them may have been meant.
+/// The maximum number of resource names listed after an unknown name.
 const MOST_NAMES: usize = 20;
 
-/// What a name is told that stands for no resource. `known`: those of this node.
+/// The error message for an unknown resource name. `known`: the resources of this node.
 pub(crate) fn no_resource<'a>(name: &str, known: impl Iterator<Item = &'a str>) -> String {
     let known: Vec<&str> = known.collect();
     if known.contains(&name) {
@@ -31,7 +31,7 @@ pub(crate) fn no_resource<'a>(name: &str, known: impl Iterator<Item = &'a str>) 
     format!("there is no resource {name} on this node{are}")
 }
 
-/// What is said of each resource; nothing, which is told, when the request has failed as a whole.
+/// The entries of a reply. Logs the error and returns `None` if the whole request failed.
 fn entries_of<T>(reply: &Reply<T>) -> Option<&[Entry<T>]> {
     match reply {
         Reply::Entries(entries) => return Some(entries),
@@ -66,7 +66,7 @@ pub(crate) fn show_pause_reply(reply: &PauseReply) -> Result<u8, ControlError> {
     Ok(code)
 }
 
-/// A line for each step with the time that it took, and one with the sum.
+/// A line for each step with its duration, and one with the total.
 pub(crate) fn steps_text(steps: &[(String, Duration)]) -> String {
     let mut text = String::new();
     for (step, took) in steps {
@@ -84,14 +84,15 @@ pub(crate) fn show_status_reply(reply: &StatusReply) -> Result<u8, ControlError>
     let Some(entries) = entries_of(reply) else { return Ok(sysexits::REFUSED) };
     let blocks = entries.iter().map(|entry| (entry, status_text(entry)));
     print(&match view::Screen::of_stdout() {
-        // Scripts read it: not a byte more.
+        // Scripts parse this output, so add nothing to it.
         None => blocks.map(|(_, text)| text).collect(),
         Some(screen) => view::for_people(&blocks.collect::<Vec<_>>(), screen),
     })?;
     Ok(code_of(entries))
 }
 
-/// The block of one resource, byte for byte as hastmon 0.3 wrote it, since scripts read it; our own lines follow.
+/// The status block of one resource. Scripts parse it, so it matches hastmon 0.3 byte for byte, followed by our
+/// additional lines.
 pub(crate) fn status_text(entry: &Entry<ResourceStatus>) -> String {
     let mut text = format!("{}:\n", entry.resource);
     // Writing to a string cannot fail.
@@ -135,7 +136,7 @@ pub(crate) fn write_status(text: &mut String, status: &ResourceStatus) -> std::f
         )?;
     }
     for (name, value) in &status.lines {
-        // Among them is what a script has printed.
+        // The values may contain script output.
         writeln!(text, "  {name}: {}", log_sink::clean(value))?;
     }
     writeln!(text)

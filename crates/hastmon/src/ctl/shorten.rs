@@ -1,4 +1,4 @@
-//! `hastmonctl dump --short`: the configuration in few words, to be looked at or written to a file.
+//! `hastmonctl dump --short`: prints the shortest equivalent configuration or writes it to a file.
 
 use std::fs::{self};
 use std::path::Path;
@@ -9,10 +9,10 @@ use crate::config_file::LoadError;
 use crate::ctl::client::ControlError;
 use crate::text_file;
 
-/// The short form of a configuration, with its secrets, and a word for whoever expected another one.
+/// The short form of a configuration, with its secrets, and a hint if it could not use `node` lines.
 ///
 /// # Errors
-/// There is none.
+/// If the configuration has errors, or no equivalent short form is found.
 pub(crate) fn shorten(files: &Files) -> Result<(Short, Option<&'static str>), ControlError> {
     let found = config::short(files).map_err(|why| match why {
         NotShort::Faulty(node, messages) => {
@@ -28,10 +28,10 @@ pub(crate) fn shorten(files: &Files) -> Result<(Short, Option<&'static str>), Co
     Ok((found, hint))
 }
 
-/// Writes it, readable by its owner alone. A file that was there is replaced at once, when the new one is whole.
+/// Writes the text, readable only by its owner. An existing file is replaced atomically.
 ///
 /// # Errors
-/// What was there is as it was.
+/// If `path` is the source file or cannot be written. An existing file is then unchanged.
 pub(crate) fn write(path: &Path, source: &Path, text: &str) -> Result<(), ControlError> {
     let failed = |source| ControlError::Write { path: path.to_path_buf(), source };
     if let (Ok(one), Ok(other)) = (path.canonicalize(), source.canonicalize())

@@ -1,5 +1,5 @@
-//! `hastmonctl test-exec`: tries the script of a resource that runs nowhere. Asks the daemon here and those of the other nodes; whether what they say
-//! allows it is decided by [`Objections`].
+//! `hastmonctl test-exec`: tests the script of a resource that runs nowhere. Queries the local daemon and the other
+//! nodes first; [`Objections`] decides whether the test is safe.
 
 use std::path::PathBuf;
 
@@ -12,7 +12,7 @@ use crate::ctl::others::ask_others;
 use crate::ctl::replies::no_resource;
 use crate::os::sysexits;
 
-/// Runs the command; the exit code is that of the process. `yes`: the operator answers for what nobody can tell.
+/// Runs the command and returns the process exit code. `yes`: the operator confirms what cannot be verified.
 pub(crate) fn test_exec(args: &CtlArgs, name: &str, yes: bool) -> Result<u8, ControlError> {
     let (config, _) = Source::new(&args.common)?.read()?;
     let Some(resource) = config.resource(name) else {
@@ -29,7 +29,7 @@ pub(crate) fn test_exec(args: &CtlArgs, name: &str, yes: bool) -> Result<u8, Con
         },
     };
     if let Some(why) = why_not(name, &objections, yes) {
-        // The log has an event in a line, and writes a line end as \n.
+        // Log each line separately, because the logger escapes newlines.
         why.iter().for_each(|line| log::error!("{line}"));
         return Ok(sysexits::REFUSED);
     }
@@ -39,7 +39,7 @@ pub(crate) fn test_exec(args: &CtlArgs, name: &str, yes: bool) -> Result<u8, Con
     Ok(if report.breaks == 0 { sysexits::OK } else { sysexits::REFUSED })
 }
 
-/// What is told instead of a trial; `None`: it takes place.
+/// The lines that explain why the test run is refused; `None` if it may proceed.
 fn why_not(name: &str, found: &Objections, yes: bool) -> Option<Vec<String>> {
     let (why, advice) = match (found.certain.as_slice(), found.possible.as_slice()) {
         ([], []) => return None,

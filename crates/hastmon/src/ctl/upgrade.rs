@@ -1,5 +1,6 @@
-//! `hastmonctl upgrade`: puts the installed version into force on this node, under what runs: check and restart. A daemon that cannot leave its
-//! resources running is replaced during a pause, and only when a majority keeps its votes for what runs; what somebody else has paused stays so.
+//! `hastmonctl upgrade`: checks the configuration and restarts the daemon with the installed version, without
+//! interrupting resources. A daemon that cannot leave its resources running is replaced during a pause, and only if a
+//! majority pins its votes for them. Resources paused by somebody else stay paused.
 
 mod by_hand;
 mod edits;
@@ -23,16 +24,18 @@ use crate::ctl::client::{ControlError, about, ask_within, control_path, done, op
 use crate::os::{clock, sysexits};
 use crate::store::used_by;
 
-/// The version that is to be in force: hastmon and hastmonctl are installed together.
+/// The version to upgrade to. hastmon and hastmonctl are installed together.
 const VERSION: &str = env!("CARGO_PKG_VERSION");
-/// The pause ends by itself after this time, should this program be killed. The unit gives a daemon 240 s to stop and 90 s to start.
+/// The pause expires after this time, in case this program is killed. The systemd unit gives a daemon 240 s to stop and
+/// 90 s to start.
 const PAUSE: Duration = Duration::from_secs(600);
-/// The new daemon knows its resources after a heartbeat or two, and the other nodes again when they have called: after this time something is wrong.
+/// How long to wait for the state to settle. The new daemon needs a heartbeat or two for its resources, and its peers
+/// must reconnect.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// How often is looked meanwhile.
+/// The polling interval while waiting.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
-/// What this node has to do with a resource; after the restart it has to be so again.
+/// This node's state for one resource, which must be restored after the restart.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Seen {
     name: String,
@@ -40,9 +43,9 @@ struct Seen {
     state: Option<State>,
     in_reach: Option<u32>,
     is_paused: bool,
-    /// Another node whose upgrade has paused it, and will end that pause.
+    /// Another node whose upgrade has paused the resource and will resume it.
     upgraded_on: Option<String>,
-    /// The votes that are kept for who runs it, and those needed, when somebody does.
+    /// If the resource runs somewhere: the votes pinned for that node, and the votes needed.
     kept: Option<(u32, u32)>,
 }
 
@@ -66,7 +69,7 @@ impl Seen {
         entries.iter().filter_map(of).collect()
     }
 
-    /// Whether it is as it was before.
+    /// Whether role, state and reachable nodes are restored to those of `before`.
     fn is_again(&self, before: &Self) -> bool {
         (self.role, self.state) == (before.role, before.state) && self.in_reach >= before.in_reach
     }
@@ -76,8 +79,7 @@ fn upgraded_on(me: &str, pause: Option<&(String, Paused)>) -> Option<String> {
     pause.filter(|(node, paused)| node != me && paused.by.ends_with(BY_UPGRADE)).map(|(node, _)| node.clone())
 }
 
-/// Runs the command; the exit code is that of the process.
-/// `no_pause`: nothing is done where that takes a pause.
+/// Runs the command and returns the process exit code. `no_pause`: do nothing if the upgrade would need a pause.
 pub(crate) fn upgrade(args: &CtlArgs, no_pause: bool) -> Result<u8, ControlError> {
     let source = Source::new(&args.common)?;
     let (config, checked) = crate::ctl::check::check(&source, args.control.as_deref(), false).inspect_err(|_| {
@@ -104,7 +106,7 @@ pub(crate) fn upgrade(args: &CtlArgs, no_pause: bool) -> Result<u8, ControlError
     if let Some(why) = edits::why_interrupts(&config, &entries, checked.is_edited)? {
         return refuse(sysexits::REFUSED, &why);
     }
-    // The next daemon does not have the others.
+    // The next daemon will not have resources that were removed from the configuration.
     entries.retain(|entry| config.resource(&entry.resource).is_some());
     let service = match service {
         Ok(service) => service,
@@ -130,24 +132,24 @@ pub(crate) fn upgrade(args: &CtlArgs, no_pause: bool) -> Result<u8, ControlError
     Ok(code)
 }
 
-/// That there is nothing to do.
+/// The message to print if the service already runs the installed version.
 fn in_force(service: &Service) -> Option<String> {
     (service.runs_installed() == Some(true)).then(|| format!("hastmon {VERSION} is in force here already"))
 }
 
-/// Whether the daemon that answers there is the one of the service, and no other one beside it.
+/// Whether the daemon on `control` belongs to the service. Assumes so if a PID is unknown.
 fn is_at(service: &Service, control: &Path) -> bool {
     let answers = || about(control).and_then(|about| used_by(Path::new(&about.statedir)));
     service.pid.is_none_or(|pid| answers().is_none_or(|answers| answers == pid))
 }
 
 fn refuse(code: u8, why: &str) -> Result<u8, ControlError> {
-    // Of several lines, made to be read as it is.
+    // The text has several lines, so print it without log formatting.
     crate::os::log::report(&format!("Nothing was done: {why}"));
     Ok(code)
 }
 
-/// Another program than the installed one would be started.
+/// An error message if the service would start a program other than the installed version.
 fn hides_installed(service: &Service) -> Option<String> {
     let (program, file) = (service.program.display(), service.defined_in.display());
     match service::version_of(&service.program) {
@@ -160,7 +162,7 @@ fn hides_installed(service: &Service) -> Option<String> {
     }
 }
 
-/// What runs goes on by itself meanwhile.
+/// Restarts the daemon without a pause and waits for the state to settle. The resources keep running meanwhile.
 fn restart(
     control: &Path,
     log: &str,
@@ -184,8 +186,8 @@ fn restart(
     ))
 }
 
-/// How it is when no pause of another node's upgrade is left. That one would end under the restart here, and its end is heard here only a moment after
-/// the command there has ended.
+/// Waits until no pause from another node's upgrade is left, and returns the state then. Such a pause could end during
+/// the restart here, and its end arrives here only shortly after that node's command has finished.
 fn after_other_upgrades(control: &Path, mut seen: Vec<Seen>) -> Result<Vec<Seen>, String> {
     let until = clock::now() + PATIENCE;
     while let Some((name, node)) = seen.iter().find_map(|seen| Some((&seen.name, seen.upgraded_on.as_ref()?))) {
@@ -200,7 +202,7 @@ fn after_other_upgrades(control: &Path, mut seen: Vec<Seen>) -> Result<Vec<Seen>
     Ok(seen)
 }
 
-/// Pauses what is not paused, restarts the daemon, and resumes when all is as it was.
+/// Pauses the resources that are not paused, restarts the daemon, and resumes them once the state is restored.
 fn replace(control: &Path, service: &Service, before: &[Seen]) -> Result<u8, ControlError> {
     let unkept = |seen: &&Seen| seen.is_paused && seen.kept.is_some_and(|(kept, needed)| kept < needed);
     if let Some(Seen { name, .. }) = before.iter().find(unkept) {
@@ -241,7 +243,8 @@ fn replace(control: &Path, service: &Service, before: &[Seen]) -> Result<u8, Con
     done(&format!("resumed: {}, paused for {:.1} s\n", list(&ours), clock::now().since(began).as_secs_f64()))
 }
 
-/// Says whether the daemon may be stopped under all of them. What forbids it is told.
+/// Pauses the resources. Returns whether the daemon can be stopped without interrupting any, and logs the reasons if
+/// not.
 fn pause(control: &Path, names: &[String]) -> Result<bool, ControlError> {
     let by = format!("{}{BY_UPGRADE}", operator());
     change(control, names, &Request::Pause { resources: names.to_vec(), by, span: Some(PAUSE) })
@@ -255,14 +258,14 @@ fn change(control: &Path, names: &[String], request: &Request) -> Result<bool, C
     if names.is_empty() {
         return Ok(true);
     }
-    // The daemon knows how long it waits for the others.
+    // No timeout here: the daemon limits its own wait for the other nodes.
     let reply = ask_within(control, request, PauseReply::decode, None)?;
     let wrong: Vec<&String> = reply.entries.iter().filter_map(|entry| entry.as_ref().err()).collect();
     wrong.iter().for_each(|why| log::error!("{why}"));
     Ok(wrong.is_empty())
 }
 
-/// A resource that does not become what it was.
+/// Waits until all resources are back in their previous state. Returns the name of one that is not, after the timeout.
 fn wait_until_settled(control: &Path, before: &[Seen]) -> Option<String> {
     let until = clock::now() + PATIENCE;
     loop {
@@ -276,7 +279,7 @@ fn wait_until_settled(control: &Path, before: &[Seen]) -> Option<String> {
     }
 }
 
-/// Names, as long as people read them.
+/// Lists the names, or only their count if there are many.
 fn list(names: &[String]) -> String {
     const READABLE: usize = 8;
     match names.len() {
@@ -286,7 +289,7 @@ fn list(names: &[String]) -> String {
     }
 }
 
-/// That an upgrade on this node was cut short, and has left its pause.
+/// A notice if an interrupted upgrade on this node has left its pause in place.
 fn own_pause(entries: &[Entry<ResourceStatus>]) -> &'static str {
     let mut details = entries.iter().filter_map(|entry| entry.outcome.as_ref().ok()?.detail.as_ref());
     if details.any(|detail| is_of_upgrade_on(&detail.node, detail.pause.as_ref())) {
@@ -300,7 +303,7 @@ fn is_of_upgrade_on(me: &str, pause: Option<&(String, Paused)>) -> bool {
     pause.is_some_and(|(node, paused)| node == me && paused.by.ends_with(BY_UPGRADE))
 }
 
-/// What is to be done next.
+/// A reminder to upgrade the other nodes.
 fn next(entries: &[Entry<ResourceStatus>]) -> String {
     let details = entries.iter().filter_map(|entry| entry.outcome.as_ref().ok()?.detail.as_ref());
     let others =

@@ -1,5 +1,5 @@
-//! What hastmonctl shows to people, and to programs: a summary and colours on a terminal, JSON, sentences. Decides how it looks; what is
-//! wrong was decided by the daemon.
+//! Formats hastmonctl's output: the summary and colours on a terminal, JSON, and wrapped sentences. The daemon has
+//! already decided what is a problem.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -16,9 +16,10 @@ use serde_json::{Value, json};
 use crate::os::log::clean;
 use crate::text::wrap;
 
-/// The version of what `status --json` prints; docs/status.schema.json describes it. It grows when something is removed or means something else.
+/// The schema version of `status --json`, described in docs/status.schema.json. It is incremented when a field is
+/// removed or changes its meaning.
 const SCHEMA: u32 = 1;
-/// Columns that a sentence may take.
+/// The width at which sentences are wrapped, in columns.
 const WIDTH: usize = 80;
 
 const RED: &str = "\u{1b}[31m";
@@ -26,14 +27,15 @@ const YELLOW: &str = "\u{1b}[33m";
 const BOLD: &str = "\u{1b}[1m";
 const PLAIN: &str = "\u{1b}[0m";
 
-/// A terminal that people read from.
+/// The capabilities of the output terminal.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Screen {
     pub(crate) has_colours: bool,
 }
 
 impl Screen {
-    /// Standard output, if it is one. Colours only where they are wanted (no-color.org) and can be shown.
+    /// Standard output, if it is a terminal. Colours are used unless `NO_COLOR` is set (no-color.org) or the terminal
+    /// is dumb.
     pub(crate) fn of_stdout() -> Option<Self> {
         let is_set = |name: &str| std::env::var_os(name).is_some_and(|value| !value.is_empty());
         let is_dumb = std::env::var_os("TERM").is_none_or(|term| term.is_empty() || term == "dumb");
@@ -49,7 +51,7 @@ impl Screen {
     }
 }
 
-/// The blocks of `status`, with a summary before them and what is wrong in each.
+/// Formats `status` for a terminal: a summary line, then each resource's block with its problems.
 pub(crate) fn for_people(blocks: &[(&Entry<ResourceStatus>, String)], screen: Screen) -> String {
     let mut text = summary(blocks.iter().map(|(entry, _)| *entry), screen) + "\n\n";
     for (entry, block) in blocks {
@@ -66,14 +68,14 @@ pub(crate) fn for_people(blocks: &[(&Entry<ResourceStatus>, String)], screen: Sc
     text
 }
 
-/// One line: how many run, and what is wrong with which.
+/// The summary line: how many resources run, and their problems.
 pub(crate) struct Summary {
     pub(crate) counts: String,
-    /// Whether it is grave, and which resource with what.
+    /// Each problem as its severity (`true` if critical) and its text with the resource name.
     pub(crate) troubles: Vec<(bool, String)>,
 }
 
-/// Counts, and looks for what is wrong.
+/// Counts the running resources and collects their problems.
 pub(crate) fn summarize<'a>(entries: impl Iterator<Item = &'a Entry<ResourceStatus>> + Clone) -> Summary {
     let known = entries.clone().filter_map(|entry| entry.outcome.as_ref().ok());
     let runs = known.clone().filter(|status| runs(status) && !ends_often(status)).count();
@@ -87,7 +89,7 @@ pub(crate) fn summarize<'a>(entries: impl Iterator<Item = &'a Entry<ResourceStat
     let (resources, verb) = match (all, is_unsure) {
         (1, false) => ("resource", "runs"),
         (_, false) => ("resources", "run"),
-        // The others may run where this node does not see it.
+        // The other resources may be running where this node cannot see them.
         (1, true) => ("resource", "is known to run"),
         (_, true) => ("resources", "are known to run"),
     };
@@ -103,10 +105,11 @@ pub(crate) fn summarize<'a>(entries: impl Iterator<Item = &'a Entry<ResourceStat
     }
 }
 
-/// What is wrong with more resources than this is said once: a lost node is missed by all of them, and a pager shows one line.
+/// A problem shared by more resources than this is listed once. A lost node affects all resources, and an alert shows
+/// only one line.
 const MAX_ALIKE: usize = 3;
 
-/// Puts the names of the resources in front of their troubles.
+/// Prefixes each problem with its resource name, and merges problems that many resources share.
 fn each_once(all: &[(&str, (bool, String))]) -> Vec<(bool, String)> {
     let mut alike = BTreeMap::new();
     all.iter().for_each(|(name, trouble)| alike.entry(trouble).or_insert((name, 0)).1 += 1);
@@ -127,19 +130,19 @@ fn troubles(entry: &Entry<ResourceStatus>) -> &[Trouble] {
     detail.map_or(&[], |detail| detail.troubles.as_slice())
 }
 
-/// Whether it runs somewhere, as far as is known here.
+/// Whether the resource runs on some node, as far as this node knows.
 pub(crate) fn runs(status: &ResourceStatus) -> bool {
     let is_known = status.detail.as_ref().is_some_and(|detail| detail.runs_on.is_some());
     let is_run = |worker: &hastmon_core::wire::reply::WorkerStatus| worker.state == State::Run;
     is_known || status.worker.as_ref().is_some_and(is_run)
 }
 
-/// It runs at this moment at best.
+/// Whether the resource is in a crash loop.
 fn ends_often(status: &ResourceStatus) -> bool {
     status.detail.as_ref().is_some_and(|detail| detail.ended.is_some())
 }
 
-/// For programs.
+/// The status as JSON.
 pub(crate) fn json(entries: &[Entry<ResourceStatus>]) -> String {
     let resources: Vec<Value> = entries.iter().map(json_of).collect();
     format!("{:#}\n", json!({ "schema": SCHEMA, "resources": resources }))
@@ -247,12 +250,13 @@ fn detail_fields(detail: &Detail) -> Vec<(String, Value)> {
     fields.into_iter().map(|(name, value)| (name.to_string(), value)).collect()
 }
 
-/// How the daemon marks a time of day in a sentence.
+/// The suffix with which the daemon marks a timestamp in a sentence.
 const UTC: &str = " UTC";
-/// Bytes before that: `2026-12-21 10:14:50`.
+/// The length of a timestamp such as `2026-12-21 10:14:50`, in bytes.
 const TIME_LEN: usize = 19;
 
-/// A sentence with its times in the zone of who reads it, by name: beside the history, which has those of this host, others would mislead.
+/// Converts the UTC timestamps in a sentence to `zone` and names the zone. The history shows local times, so UTC would
+/// be misleading next to it.
 fn in_zone(sentence: &str, zone: &TimeZone) -> String {
     let time_before = |end: usize| sentence.get(end.checked_sub(TIME_LEN)?..end);
     let mut text = sentence.to_string();
@@ -282,7 +286,7 @@ pub(crate) fn sentences(sentences: &[(String, String)], zone: &TimeZone) -> Stri
     text
 }
 
-/// A sentence as an item of a list. It may repeat what a script has printed, or another node has said.
+/// Formats a sentence as a list item. It is sanitized, because it may quote script output or another node.
 fn item(sentence: &str) -> String {
     format!("  - {}\n", wrap(&clean(sentence), WIDTH - "  - ".len()).join("\n    "))
 }

@@ -1,4 +1,4 @@
-//! The start of the main daemon: all that its loop needs is opened, or it says why not and ends with the exit code for that.
+//! Daemon startup: opens everything that the main loop needs, or logs why it cannot and exits with the matching code.
 
 mod trail;
 
@@ -36,13 +36,14 @@ use crate::os::{clock, log, process, realtime, sysexits, title};
 use crate::resolver::Resolver;
 use crate::store::{Store, StoreError};
 
-/// The system takes a process away within this time, also on a busy machine. One that holds the pidfile for longer runs.
+/// How long to wait for a previous daemon to exit, even on a busy host. A process that holds the pidfile for longer is
+/// still running.
 const LONGEST_END: Duration = Duration::from_millis(500);
-/// And this for each resource: a worker wakes when its channel is closed, and takes the processor.
+/// The additional wait per resource. Each worker wakes when its channel closes, and uses CPU time.
 const END_PER_RESOURCE: Duration = Duration::from_millis(2);
 const LOOK_EVERY: Duration = Duration::from_millis(5);
 
-/// Why the daemon does not start, or does not end well.
+/// Why the daemon failed to start or to shut down cleanly.
 #[derive(Debug, thiserror::Error)]
 enum StartError {
     #[error(transparent)]
@@ -76,7 +77,7 @@ impl StartError {
     }
 }
 
-/// Runs this process as the main daemon, or as the command that puts it into the background.
+/// Runs this process as the daemon, or as the command that starts the daemon in the background.
 pub fn main(args: &DaemonArgs) -> ExitCode {
     log::init(args.common.debug);
     let readiness = if args.foreground { Ok(None) } else { Readiness::take() };
@@ -85,7 +86,7 @@ pub fn main(args: &DaemonArgs) -> ExitCode {
         Ok(readiness) => start(args, readiness),
         Err(error) => Err(StartError::Background(error)),
     };
-    // One that is started again after it has died has no terminal.
+    // A daemon that is restarted after a crash has no terminal.
     let is_unheard = end.is_err() && !args.foreground && log::is_stderr_nowhere();
     if is_unheard {
         log::to_syslog();
@@ -109,20 +110,20 @@ pub fn main(args: &DaemonArgs) -> ExitCode {
     ExitCode::from(code)
 }
 
-/// Where votes and pauses are kept, and what is known from before: who waits is looked for later.
+/// Opens the store for votes and pauses, and reads the saved state. Waiting workers are searched for later.
 fn open_store(args: &DaemonArgs, config: &mut Config) -> Result<(Store, Found), StartError> {
     let statedir = args.statedir.clone().unwrap_or_else(|| config.statedir.clone().into());
     let store = Store::open(&statedir)?;
-    // The one in use is told to who asks, whatever the file says, now or later.
+    // Report the directory that is really in use, whatever the configuration says now or later.
     config.statedir = store.directory().to_string_lossy().into_owned();
-    // Before roles are taken up: what is paused keeps the one that it had.
+    // Read the pauses before roles are assigned, because a paused resource keeps its role.
     let (pauses, damaged) = store.read_pauses(clock::unix_time_s())?;
     damaged.iter().for_each(|error| ::log::error!("{error}"));
     let names = store.read_names();
     Ok((store, Found { pauses, names, ..Found::default() }))
 }
 
-/// The daemon before may be ending in this moment: one that was killed, or has left, is gone a little later than whoever waits for that believes.
+/// Acquires the pidfile, waiting up to `patience`. A previous daemon that was killed or has left may still be exiting.
 #[expect(clippy::disallowed_methods, reason = "the loop has not begun")]
 fn acquire_pidfile(path: &Path, patience: Duration) -> Result<Pidfile, PidfileError> {
     let until = clock::now() + patience;
@@ -159,7 +160,7 @@ fn start(args: &DaemonArgs, readiness: Option<Readiness>) -> Result<(), StartErr
     let peers = if args.legacy_peers { PeerProtocol::Legacy } else { PeerProtocol::Lease };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let run = async {
-        // First: a signal to read the configuration again must not end what has just begun.
+        // Install the signal handlers first, so that a reload signal does not kill the starting daemon.
         let signals = Signals::new()?;
         process::default_signals_for_children();
         let listen = listen_addresses_soon(&config.listen, &found.names).await?;
@@ -168,7 +169,7 @@ fn start(args: &DaemonArgs, readiness: Option<Readiness>) -> Result<(), StartErr
         let manager = say_ready(readiness)?;
         let ((news, others), (urgent, first)) = (mpsc::channel(MAX_NEWS), mpsc::channel(MAX_NEWS));
         let history = events::start_history(news.clone(), &store, config.history_bytes)?;
-        // After the threads that need not be in time, before the one that writes the votes.
+        // Do this after starting the threads that need no realtime priority, and before the thread that writes votes.
         log::keep_thread();
         let starter = Rc::new(Starter::new()?);
         if config.realtime
@@ -233,7 +234,7 @@ fn start_part_tasks(
     (parts_changed, reloaded)
 }
 
-/// Whoever has started this process hears that it answers from now on.
+/// Tells the parent process or service manager that the daemon is ready.
 fn say_ready(readiness: Option<Readiness>) -> Result<Manager, StartError> {
     let manager = Manager::find();
     match readiness {
@@ -244,14 +245,15 @@ fn say_ready(readiness: Option<Readiness>) -> Result<Manager, StartError> {
     Ok(manager)
 }
 
-/// From the first moment: leases run out while this daemon begins, and a thousand workers that have lost the last one want the processor, too.
+/// Raises the priority right away. Leases run out during startup, and a thousand workers that have lost their daemon
+/// compete for the CPU.
 fn go_first() {
     if let Err(error) = realtime::go_first() {
         ::log::debug!("no precedence over other processes: {error}");
     }
 }
 
-/// How this process and those that it starts behave.
+/// The options for this process and the processes that it starts.
 const fn manner(args: &DaemonArgs, descriptor_limit: Option<u64>) -> Manner {
     Manner { foreground: args.foreground, verbosity: args.common.debug, descriptor_limit }
 }

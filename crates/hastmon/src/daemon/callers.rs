@@ -1,5 +1,5 @@
-//! Those who connect to the daemon, on the network and on the control socket: heard once, answered, and kept if they are nodes. What they may have
-//! is the core's to decide.
+//! Inbound connections, from the network and on the control socket. Each gets one request read and answered, and
+//! connections of peers stay open. The core decides what a client is allowed.
 
 mod doors;
 mod places;
@@ -35,41 +35,42 @@ use crate::outbox::{Refused, outbox};
 use crate::session::{Session, refuse};
 use crate::ways::{CallError, Closing, Joined, Kept, Line};
 
-/// Answers that may wait for a node to read them: it asks once in a heartbeat, and one that is so far behind is lost anyway.
+/// The maximum number of unsent replies to a peer. A peer sends one request per heartbeat, so one this far behind is
+/// lost anyway.
 const MAX_UNSENT: usize = 16;
-/// The same on a link that all resources share: one turn may bring a thousand small answers.
+/// The limit on a link shared by all resources, where one step may produce a thousand small replies.
 const MAX_UNSENT_SHARED: usize = 2048;
 
-/// A connection whose request is with the core.
+/// A connection whose request is being handled by the core.
 #[derive(Debug)]
 struct Open {
     stream: Stream,
     slot: Slot,
-    /// Of protocol 1: what it has said first.
+    /// Protocol 1 only: the first message.
     hello: Option<List>,
 }
 
-/// All who are connected.
+/// All inbound connections.
 #[derive(Debug)]
 pub(super) struct Callers {
     news: mpsc::Sender<News>,
     next: u64,
-    /// Those whose request is with the core.
+    /// The connections whose request is being handled by the core.
     open: HashMap<ConnId, Open>,
-    /// Nodes that speak protocol 1.
+    /// The established connections of protocol 1.
     kept: HashMap<ConnId, Kept>,
     pub(super) closing: Closing,
-    /// Those of them that call by several ways.
+    /// The protocol 1 connections that use several network paths.
     joined: Joined,
     doors: Doors,
     places: Places,
     strangers: Strangers,
-    /// First messages that have let somebody in by a key.
+    /// First messages that have already authenticated a peer, to detect replays.
     seen: Seen,
 }
 
 impl Callers {
-    /// `descriptors`: how many this process may have; `None`: any number.
+    /// `descriptors` is the process's descriptor limit; `None` means unlimited.
     pub(super) fn new(news: mpsc::Sender<News>, sockets: Sockets, descriptors: Option<u64>) -> Self {
         Self {
             next: 0,
@@ -90,12 +91,13 @@ impl Callers {
         self.doors.sockets()
     }
 
-    /// Has these sockets from now on.
+    /// Switches to these sockets.
     pub(super) fn adopt(&mut self, sockets: Sockets) {
         self.doors.adopt(sockets);
     }
 
-    /// Listens to somebody who has connected. A stranger is closed without a word; where there is no key to show, before a byte of it is read.
+    /// Handles a new connection. An unknown client is closed without a reply, and before anything is read if no key is
+    /// configured.
     pub(super) fn take_in(&mut self, daemon: &Daemon, accepted: Accepted) -> Option<Input> {
         let (stream, whose) = match accepted {
             Accepted::Metrics(stream) => {
@@ -118,7 +120,8 @@ impl Callers {
         None
     }
 
-    /// A number and a place for a connection, or why there is none. Strangers have only the descriptors that are left.
+    /// Allocates an ID and a slot for a connection, or says why there is none. Unauthenticated clients get only the
+    /// remaining descriptors.
     fn place(&mut self, daemon: &Daemon, whose: &Whose) -> Result<(ConnId, Slot), String> {
         let slot = self.places.take(whose, daemon.resources().len())?;
         self.strangers.keep_within(self.places.spare());
@@ -126,7 +129,7 @@ impl Callers {
         Ok((ConnId(self.next), slot))
     }
 
-    /// Somebody has connected from an address that is not in the file.
+    /// Handles a connection from an address that is not in the configuration.
     fn hear_unknown(&mut self, daemon: &Daemon, stream: TcpStream, peer: SocketAddr) -> Option<Input> {
         match daemon.has_keys().then(|| self.strangers.hear(stream, peer, self.places.spare())) {
             Some(First::Said(stream, first)) => self.judge_unknown(daemon, stream, peer, first),
@@ -135,7 +138,7 @@ impl Callers {
         }
     }
 
-    /// It goes on as a known caller does if its first message shows a key.
+    /// Treats an unknown client like a known one if its first message proves a key.
     fn judge_unknown(&mut self, daemon: &Daemon, stream: TcpStream, peer: SocketAddr, first: List) -> Option<Input> {
         let address = peer.ip().to_canonical();
         let shown = daemon.shown_by(&first, &mut self.seen);
@@ -153,7 +156,7 @@ impl Callers {
         self.understand(Heard { conn, caller: Caller::Network { peer, local }, message })
     }
 
-    /// Anybody who reaches the address may have the metrics, a few at once.
+    /// Serves the metrics to any client that reaches the address, a few at a time.
     fn serve_metrics(&self, stream: TcpStream) {
         let Some(collector) = self.places.for_collector() else { return };
         let news = self.news.clone();
@@ -168,7 +171,7 @@ impl Callers {
         });
     }
 
-    /// Passes a request on to the core.
+    /// Converts a first message into an input for the core.
     pub(super) fn understand(&mut self, heard: Heard) -> Option<Input> {
         let Heard { conn, caller, message } = heard;
         match (message, caller) {
@@ -186,7 +189,7 @@ impl Callers {
             (Ok((Version::V0, message, stream, slot)), _) => {
                 self.open.insert(conn, Open { stream, slot, hello: None });
                 let mut random = [0; 16];
-                // Without randomness no token is safe: the caller has to come again.
+                // No token is safe without randomness, so the client must retry.
                 if getrandom::fill(&mut random).is_err() {
                     self.close(conn);
                     return None;
@@ -201,7 +204,7 @@ impl Callers {
     pub(super) fn reply(&mut self, conn: ConnId, message: List, keep: bool) {
         let Some(Open { mut stream, slot, hello }) = self.open.remove(&conn) else { return };
         if keep {
-            // What is kept is a few bytes on a fresh connection: they fit, or the peer is up to no good.
+            // This reply is a few bytes on a new connection. If they do not fit, the peer is misbehaving.
             if stream.try_send(&message) {
                 self.open.insert(conn, Open { stream, slot, hello });
             }
@@ -213,7 +216,7 @@ impl Callers {
                 let _ = tokio::time::timeout(TALK_TIME, refuse(stream, message)).await;
                 return;
             }
-            // A caller that does not take its answer has itself to blame.
+            // A client that does not read its reply in time loses it.
             let sent = tokio::time::timeout(TALK_TIME, stream.send(&message)).await;
             if let (Ok(Err(NetError::TooLarge(error))), Some(address)) = (sent, slot.address) {
                 let why = format!("its answer would be {error}: it has to ask for less at once");
@@ -229,7 +232,7 @@ impl Callers {
         self.forget(conn);
     }
 
-    /// Goes on with protocol 1 on this connection, if the other side proves to have the key.
+    /// Continues the connection with protocol 1, if the peer proves that it has the key.
     pub(super) fn welcome(&mut self, conn: ConnId, answer: List, key: Option<Key>) {
         let Some(Open { stream: Stream::Network(stream), slot, hello: Some(hello) }) = self.open.remove(&conn) else {
             return;
@@ -237,7 +240,7 @@ impl Callers {
         let (outbox, unsent) = outbox(if first_session(&hello).is_some() { MAX_UNSENT_SHARED } else { MAX_UNSENT });
         let news = self.news.clone();
         let mut slot = Some(slot);
-        // Apart: what the handshake needs is not kept for as long as the connection.
+        // Boxed, so that the handshake's memory is not kept for the life of the connection.
         let opened: Pin<Box<dyn Future<Output = Result<Line, CallError>>>> = match Way::of(&hello) {
             Some(way) => {
                 let bundle = self.joined.begin(conn, way, hello.clone(), answer, key);
@@ -264,7 +267,8 @@ impl Callers {
         self.kept.insert(conn, Kept::new(task, outbox));
     }
 
-    /// Says something over a connection of protocol 1; says whether that is lost, because the node does not read what it is told.
+    /// Sends a message on a protocol 1 connection. Returns `true` if the connection is dropped because the peer does
+    /// not read.
     pub(super) fn tell(&mut self, conn: ConnId, message: List) -> bool {
         let Some(kept) = self.kept.get(&conn) else { return false };
         let is_lost = kept.outbox.put(message) == Err(Refused::Full);
@@ -274,13 +278,13 @@ impl Callers {
         is_lost
     }
 
-    /// A connection of protocol 1 has ended.
+    /// Forgets a protocol 1 connection that has ended.
     pub(super) fn forget(&mut self, conn: ConnId) {
         self.kept.remove(&conn);
         self.joined.forget(conn);
     }
 
-    /// The two connections of a primary; `None` when one is gone.
+    /// Takes the two connections of a legacy primary; `None` if one is gone.
     pub(super) fn hand_over(&mut self, asks: ConnId, answers: ConnId) -> Option<[TcpStream; 2]> {
         let [asks, answers] = [asks, answers].map(|conn| self.open.remove(&conn));
         let (Stream::Network(asks), Stream::Network(answers)) = (asks?.stream, answers?.stream) else { return None };

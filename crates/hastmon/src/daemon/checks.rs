@@ -1,5 +1,6 @@
-//! The calls of `status` for calm resources, as far as the main daemon is concerned: all that one turn of its loop asks for goes to the checker
-//! ([`checker`](crate::checker)) in one packet. That process is started when it is needed first, and again when it has died.
+//! The daemon's side of the status runner ([`checker`](crate::checker)), which runs `status` for resources in steady
+//! mode. The requests of one loop step are sent as a batch. The process is started on first use, and again after it has
+//! died.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -20,16 +21,17 @@ use crate::ipc::{Manner, start_self};
 use crate::os::clock;
 use crate::os::realtime::Starter;
 
-/// Packets that may wait for a checker on a busy machine: a call and its end for each resource. Beyond that the workers wake, and call the script themselves.
+/// The maximum number of packets queued for the runner: a run and its cancellation for each resource. Beyond that, the
+/// workers wake and run the script themselves.
 const MAX_UNSENT: usize = 2 * hastmon_core::config::MAX_RESOURCES;
-/// Orders in one packet,
+/// The maximum number of requests in one packet.
 const MAX_TOGETHER: usize = 128;
-/// and probes among them: with paths and names as long as they may be they fill half of one.
+/// The maximum number of probes in one packet. With the longest paths and names, they fill half of it.
 const MAX_PROBES: usize = 16;
-/// A checker that says nothing for so long, though it has something to do, hangs: in the start of a script on a file system that does not answer,
-/// say. It speaks every second otherwise ([`checker`](crate::checker)). It is killed then.
+/// A busy runner that is silent for this long is killed. It normally reports every second, so it hangs, for example on
+/// an unresponsive file system.
 const SILENCE: Duration = Duration::from_secs(10);
-/// A checker that has died is started again after this pause at the earliest.
+/// The minimum time between two starts of the runner.
 const RESTART_PAUSE: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
@@ -40,13 +42,13 @@ pub(super) struct Checks {
     node: String,
     checker: Option<mpsc::Sender<Vec<ToChecker>>>,
     started: Option<Instant>,
-    /// What this turn of the loop asks for.
+    /// The requests of the current loop step.
     asked: Vec<ToChecker>,
-    /// The calls that are under way.
+    /// The runs in progress.
     running: HashMap<u64, Tally>,
-    /// The probes that the checker knows, by their addresses: each is sent once, and not at each heartbeat.
+    /// The probes that the runner knows, by memory address. Each is sent once, not at every heartbeat.
     known: HashMap<usize, (Arc<Probe>, Tally)>,
-    /// When they are so many, those are forgotten that nobody uses any more.
+    /// When this many probes are known, the unused ones are removed.
     sweep_at: usize,
 }
 
@@ -73,7 +75,7 @@ impl Checks {
         }
     }
 
-    /// The script is to be called.
+    /// Queues a `status` run.
     pub(super) fn call(&mut self, id: u64, probe: &Arc<Probe>, tally_of: impl FnOnce(&str) -> Tally) {
         if self.checker.as_ref().is_none_or(mpsc::Sender::is_closed) {
             self.start();
@@ -93,19 +95,19 @@ impl Checks {
         self.asked.push(ToChecker::Call(id, number));
     }
 
-    /// Such a call is to be ended.
+    /// Queues the cancellation of a run.
     pub(super) fn end(&mut self, id: u64) {
         self.asked.push(ToChecker::End(id));
     }
 
-    /// Counts a call. One that was ended, or never began, says nothing of how long the script takes.
+    /// Records a run's duration. A run that was killed or never started is not counted.
     pub(super) fn ended(&mut self, Checked { id, exit, took, .. }: &Checked) {
         if let (Some(tally), Exit::Code(_)) = (self.running.remove(id), exit) {
             tally.borrow_mut().add(*took);
         }
     }
 
-    /// Passes on what was asked for; what cannot be done comes back.
+    /// Sends the queued requests. Runs that cannot be sent are reported as not started.
     pub(super) fn send(&mut self) {
         while !self.asked.is_empty() {
             let mut probes = 0;
@@ -130,7 +132,7 @@ impl Checks {
         let (orders, unsent) = mpsc::channel(MAX_UNSENT);
         let pause = self.started.map_or(Duration::ZERO, |at| (at + RESTART_PAUSE).since(clock::now()));
         self.started = Some(clock::now() + pause);
-        // The first into an empty line: there is room.
+        // This is the first packet in an empty queue, so it cannot fail.
         let _ = orders.try_send(vec![ToChecker::Setup(self.manner), ToChecker::Node(self.node.clone())]);
         self.checker = Some(orders);
         self.known.clear();
@@ -148,7 +150,7 @@ impl Checks {
     }
 }
 
-/// One checker, from its start to its end.
+/// One runner process, from its start to its exit.
 struct Life {
     unsent: mpsc::Receiver<Vec<ToChecker>>,
     running: BTreeSet<u64>,
@@ -156,10 +158,10 @@ struct Life {
 
 impl Life {
     async fn run(&mut self, news: &mpsc::Sender<News>, starter: &Starter) -> io::Result<()> {
-        // It ends by itself when this end of the channel is closed, and its calls with it.
+        // The runner exits, and kills its runs, when this end of the channel is closed.
         let (mut checker, channel) = start_self(starter, TITLE, &[], None).await?;
         let mut silent_since = clock::now();
-        // What is being sent. It is heard meanwhile: each side might wait for the other otherwise.
+        // The packet being sent. Keep receiving meanwhile, or each side might wait for the other.
         let mut packet: Option<Vec<ToChecker>> = None;
         loop {
             let is_busy = !self.running.is_empty();
@@ -193,7 +195,7 @@ impl Life {
         self.running.extend(calls_in(packet));
     }
 
-    /// The calls that nobody will tell of any more.
+    /// The runs whose result will never be reported.
     fn left(&mut self) -> BTreeSet<u64> {
         self.unsent.close();
         while let Ok(packet) = self.unsent.try_recv() {

@@ -1,4 +1,4 @@
-//! The control socket: created for its owner alone, taken over only from a daemon that is dead, removed at the end.
+//! The control socket. It is accessible only to its owner, taken over only from a dead daemon, and removed at exit.
 
 use std::fs::Permissions;
 use std::io;
@@ -13,30 +13,30 @@ use tokio::net::UnixListener;
 
 use crate::os::sysexits;
 
-/// How many callers may wait until they are accepted; the system may have a lower limit (`somaxconn`). Tokio's own number.
+/// The listen backlog, the same as Tokio's default. The system may have a lower limit (`somaxconn`).
 const CALLERS_THAT_WAIT: i32 = 1024;
 
-/// Why there is no control socket.
+/// Why the control socket cannot be created.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum ControlError {
-    /// Somebody answers there.
+    /// Another process is listening on the socket.
     #[error("Another daemon answers on the control socket {}. Is hastmon running already, with another pidfile?", .0.display())]
     InUse(PathBuf),
-    /// There is something else.
+    /// The path exists and is not a socket.
     #[error("{} exists and is not a socket; remove it, or set `control` to another path", .0.display())]
     NotASocket(PathBuf),
-    /// The system refuses.
+    /// A system call failed.
     #[error("Cannot create the control socket {}: {source}. Does its directory exist, and may hastmon write there?", path.display())]
     Io {
-        /// Where.
+        /// The path of the socket.
         path: PathBuf,
-        /// Why.
+        /// The underlying error.
         source: io::Error,
     },
 }
 
 impl ControlError {
-    /// What the daemon exits with.
+    /// The daemon's exit code for this error.
     pub(super) const fn exit_code(&self) -> u8 {
         match self {
             Self::InUse(_) => sysexits::TEMPFAIL,
@@ -45,13 +45,12 @@ impl ControlError {
     }
 }
 
-/// The bound socket; its file goes with it.
+/// The bound control socket. Dropping it removes its file.
 #[derive(Debug)]
 pub(super) struct ControlSocket {
-    /// What to accept on.
     pub(super) listener: UnixListener,
     pub(super) path: PathBuf,
-    /// Device and inode of the file, so that nobody else's is removed.
+    /// The device and inode of the file, so that another process's socket is never removed.
     identity: (u64, u64),
 }
 
@@ -69,12 +68,12 @@ impl ControlSocket {
         Ok(Self { listener, path, identity })
     }
 
-    /// Whether this is the socket that somebody finds at `path`, however it is written.
+    /// Whether `path` refers to this socket, however it is spelled.
     pub(super) fn is_at(&self, path: &str) -> bool {
         identity_of(Path::new(path)).is_ok_and(|identity| identity == self.identity)
     }
 
-    /// Another one with the same name, when nobody finds this one any more because its file is gone.
+    /// Binds a new socket at the same path if this one's file is gone.
     ///
     /// # Errors
     /// See [`ControlError`].
@@ -83,15 +82,15 @@ impl ControlSocket {
         if self.is_at(&path) {
             return Ok(None);
         }
-        // Where this fails, the next step says why.
+        // If this fails, `bind` reports the reason.
         let _ = self.path.parent().map(std::fs::create_dir_all);
         Self::bind(&path).map(Some)
     }
 
-    /// Removes the file: nobody finds the socket any more; who has connected to it stays connected.
+    /// Removes the socket's file. Existing connections stay open.
     pub(super) fn hide(&self) {
         if identity_of(&self.path).is_ok_and(|identity| identity == self.identity) {
-            // At the end of the process nobody is left to tell.
+            // At exit there is nobody left to report an error to.
             let _ = std::fs::remove_file(&self.path);
         }
     }
@@ -108,7 +107,7 @@ fn identity_of(path: &Path) -> io::Result<(u64, u64)> {
     Ok((file.dev(), file.ino()))
 }
 
-/// Removes what a daemon that is dead has left.
+/// Removes the socket file of a dead daemon.
 fn make_room(path: &Path) -> Result<(), ControlError> {
     let failed = |source| ControlError::Io { path: path.to_path_buf(), source };
     match std::fs::symlink_metadata(path) {
@@ -117,22 +116,22 @@ fn make_room(path: &Path) -> Result<(), ControlError> {
         Ok(file) if !file.file_type().is_socket() => Err(ControlError::NotASocket(path.to_path_buf())),
         Ok(_) => match call(path) {
             Err(Errno::CONNREFUSED) => std::fs::remove_file(path).map_err(failed),
-            // A line that is full is somebody's line.
+            // A full backlog also means that a process is listening.
             Ok(()) | Err(Errno::AGAIN) => Err(ControlError::InUse(path.to_path_buf())),
             Err(error) => Err(failed(error.into())),
         },
     }
 }
 
-/// Listens where only the owner may call. The file has its mode from the socket. (The umask is no way to it: it is the whole process's, and
-/// what other threads start and create at that moment would have it.) Bind does not follow a link in the last place, and fails where something
-/// exists.
+/// Listens on a socket that only the owner may connect to. The file takes its mode from the socket. The umask cannot be
+/// used, because it also applies to what other threads create at that moment. `bind` does not follow a link in the last
+/// path component, and fails if the path exists.
 fn listen_privately(path: &Path) -> io::Result<UnixListener> {
     let socket = new_socket()?;
     let has_mode = fchmod(&socket, Mode::RUSR | Mode::WUSR);
     bind(&socket, &SocketAddrUnix::new(path)?)?;
     if has_mode.is_err() {
-        // FreeBSD before 14.3. Nobody is heard before: who calls a socket that does not listen is refused.
+        // Needed on FreeBSD before 14.3. There is no race, because connections are refused until `listen`.
         std::fs::set_permissions(path, Permissions::from_mode(0o600))?;
     }
     listen(&socket, CALLERS_THAT_WAIT)?;
@@ -143,7 +142,7 @@ fn new_socket() -> Result<OwnedFd, Errno> {
     socket_with(AddressFamily::UNIX, SocketType::STREAM, SocketFlags::CLOEXEC | SocketFlags::NONBLOCK, None)
 }
 
-/// Calls the owner of a socket; never waits for one that is stuck.
+/// Tries to connect to a socket, without blocking on a stuck owner.
 fn call(path: &Path) -> Result<(), Errno> {
     connect(&new_socket()?, &SocketAddrUnix::new(path)?)
 }

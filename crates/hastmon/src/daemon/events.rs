@@ -1,5 +1,5 @@
-//! What becomes of an event besides its line in the log: it gets its time, its number, its node and its epoch, and goes to the history, to the
-//! metrics, and to the script of `notify`. Waits for nobody.
+//! Distributes events beyond the log. Each gets a time, sequence number, node and epoch, and goes to the history, the
+//! metrics and the `notify` script. Never blocks.
 
 use std::io;
 use std::path::Path;
@@ -21,15 +21,16 @@ use crate::log_event;
 use crate::os::clock;
 use crate::store::Store;
 
-/// News of the history that wait: it is written, or it is not.
+/// The queue size for changes of the history writer's state, which is either failing or working.
 const MAX_TROUBLES: usize = 2;
-/// What a worker tells sooner than this has the time of the daemon, so that times are in order as a rule.
+/// A worker event that arrives within this time gets the daemon's timestamp, so that times are usually in order.
 const LATE: Duration = Duration::from_millis(250);
 
-/// Begins the history, of this size in bytes at most. Call it before this process becomes realtime: the history need not be in time.
+/// Starts the history writer, with a size limit in bytes. Call it before the process gets realtime priority, which the
+/// history does not need.
 ///
 /// # Errors
-/// The system has no thread left.
+/// Fails if no thread can be started.
 pub(super) fn start_history(news: mpsc::Sender<News>, store: &Store, limit: u64) -> io::Result<Writer> {
     let (teller, mut troubles) = mpsc::channel(MAX_TROUBLES);
     let tell = move |trouble| teller.try_send(trouble).is_ok();
@@ -46,18 +47,18 @@ pub(super) fn start_history(news: mpsc::Sender<News>, store: &Store, limit: u64)
     Ok(writer)
 }
 
-/// The way of all events of this daemon and of its workers.
+/// The sink for all events of this daemon and its workers.
 #[derive(Debug)]
 pub(super) struct Events {
     history: Writer,
     metrics: Metrics,
     notifier: Notifier,
-    /// What has become of the daemon before: the first lines of this one.
+    /// Events about the previous daemon, which become this daemon's first records.
     earlier: Vec<(Instant, Event)>,
-    /// When the worker has done what this turn of the loop hears of: long ago, if the daemon has stood still.
+    /// When the worker did what the current loop step handles. This may be long ago if the daemon was stalled.
     pub(super) deeds_at: Option<Instant>,
     seq: u64,
-    /// Those that the history had no room for and that it does not know of yet.
+    /// The number of events dropped from the history that are not yet reported in it.
     lost: u64,
 }
 
@@ -74,7 +75,7 @@ impl Events {
         }
     }
 
-    /// An event of this process, which goes to the log, too.
+    /// Logs and records an event of this process.
     pub(super) fn tell(&mut self, daemon: &Daemon, resource: Option<&str>, event: Event) {
         for (at, event) in std::mem::take(&mut self.earlier) {
             self.record(daemon, at, None, event);
@@ -88,7 +89,7 @@ impl Events {
         self.record(daemon, at.unwrap_or_else(clock::now), resource, event);
     }
 
-    /// An event of a worker, which has logged it itself.
+    /// Records an event without logging it, for example one that a worker has logged itself.
     pub(super) fn record(&mut self, daemon: &Daemon, at: Instant, resource: Option<&str>, event: Event) {
         if self.lost > 0 {
             let missing = Event::EventsLost { count: self.lost };
@@ -117,17 +118,17 @@ impl Events {
         Record::new(clock::unix_time_ms(at), self.seq, &daemon.config().node, resource, epoch, event)
     }
 
-    /// Where calls of `status` are counted that say what the one before said.
+    /// The counter for `status` runs whose result is unchanged.
     pub(super) fn of_status(&mut self, resource: &str) -> Tally {
         self.metrics.of_status(resource)
     }
 
-    /// All that is measured, as a collector reads it.
+    /// The metrics in the Prometheus text format.
     pub(super) fn metrics(&self, daemon: &Daemon) -> String {
         self.metrics.text(clock::now(), daemon, &self.notifier.counts)
     }
 
-    /// A configuration has come into force.
+    /// Applies a new configuration.
     pub(super) fn adopt(&mut self, daemon: &Daemon) {
         self.metrics.forget_gone(daemon);
         if !self.history.limit(daemon.config().history_bytes) {
@@ -135,7 +136,8 @@ impl Events {
         }
     }
 
-    /// Waits, not for long and not beyond `until`, for what was told last; for a script only when this process need not leave at once.
+    /// Flushes the last events, briefly and not beyond `until`. Waits for the `notify` script only if `at_once` is
+    /// false.
     pub(super) async fn end(self, at_once: bool, until: Instant) {
         if !at_once {
             let _ = tokio::time::timeout(until.since(clock::now()), self.notifier.end()).await;
@@ -144,7 +146,7 @@ impl Events {
     }
 }
 
-/// The script that is told of the events of a resource; of one that has left the configuration, that of the whole file.
+/// The `notify` script of a resource, or the global one if the resource is not configured.
 fn script_for<'a>(daemon: &'a Daemon, resource: Option<&str>) -> Option<&'a str> {
     match resource.and_then(|name| daemon.resource(name)) {
         Some(supervisor) => supervisor.settings().notify.as_deref(),

@@ -1,5 +1,5 @@
-//! The process that feeds the hardware watchdog ([`feeder`](crate::feeder)), as far as the main daemon is concerned: started when the configuration wants
-//! it, and again when it has died, which must not take longer than the host has then.
+//! The daemon's side of the hardware watchdog feeder ([`feeder`](crate::feeder)). Starts the process when it is
+//! configured, and restarts it after a crash before the watchdog resets the host.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -18,9 +18,9 @@ use crate::feeder::{Armed, Setup, TITLE, Word, say, socket_beside};
 use crate::ipc::start_self;
 use crate::os::realtime::Starter;
 
-/// One that has died is followed by the next after this pause: the hardware waits for a second at least.
+/// The delay before a dead feeder is restarted. The hardware waits for at least a second.
 const RESTART_PAUSE: Duration = Duration::from_millis(100);
-/// A device that cannot be had is tried again after this time.
+/// The delay before a device that could not be opened is tried again.
 const TRY_AGAIN: Duration = Duration::from_secs(60);
 
 #[derive(Debug)]
@@ -39,12 +39,12 @@ impl Feeder {
         Self { news, starter, foreground, verbosity, socket: socket_beside(pidfile), running: None }
     }
 
-    /// Where workers are heard, if there is to be one.
+    /// The socket on which the feeder listens for workers, if a feeder is configured.
     pub(super) fn socket(&self) -> Option<PathBuf> {
         self.running.as_ref().map(|_| self.socket.clone())
     }
 
-    /// What the configuration says of it is in force.
+    /// Applies the configured watchdog device.
     pub(super) fn adopt<'a>(&mut self, device: Option<&str>, resources: impl Iterator<Item = &'a Resource>) {
         let wanted = device.map(|device| Setup {
             device: device.into(),
@@ -58,7 +58,7 @@ impl Feeder {
         }
         let had_one = self.running.take().inspect(|(_, task)| task.abort()).is_some();
         let Some(setup) = wanted else {
-            // One that a daemon before this one has left feeds on as well.
+            // Disarm in any case, because a feeder left by a previous daemon may still be running.
             let _ = say(&self.socket, &Word::Disarm);
             if had_one {
                 let news = self.news.clone();
@@ -84,7 +84,7 @@ async fn live(setup: Setup, news: mpsc::Sender<News>, starter: Rc<Starter>) {
     }
 }
 
-/// One process, from its start to its end; how soon the next one is to follow.
+/// Runs one feeder process until it exits. Returns the delay before the next one.
 async fn feed(setup: &Setup, news: &mpsc::Sender<News>, starter: &Starter) -> io::Result<Duration> {
     let (mut process, channel) = start_self(starter, TITLE, &[], None).await?;
     channel.send(setup, &[]).await?;

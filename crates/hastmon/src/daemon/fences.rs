@@ -1,4 +1,4 @@
-//! The calls of fence scripts for other nodes, a task for each. Calls and tells; who is to be turned off is the core's to decide.
+//! Runs fence scripts, with one task each, and reports their results. The core decides which node to fence.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -19,7 +19,7 @@ pub(super) struct Fences {
     news: mpsc::Sender<News>,
     starter: Rc<Starter>,
     resolver: Resolver,
-    /// The scripts that were called last, for each resource and node: what ends them.
+    /// The handle that aborts the latest script, for each resource and node.
     called: BTreeMap<(String, String), oneshot::Sender<()>>,
 }
 
@@ -28,7 +28,7 @@ impl Fences {
         Self { news, starter, resolver, called: BTreeMap::new() }
     }
 
-    /// Calls the fence script of a resource for a node.
+    /// Runs a resource's fence script for `node`.
     pub(super) fn call(&mut self, daemon: &Daemon, name: &str, node: String) {
         let settings = daemon.resource(name).map(Supervisor::settings);
         let Some((resource, path)) = settings.and_then(|settings| Some((settings.clone(), settings.fence.clone()?)))
@@ -57,7 +57,7 @@ impl Fences {
         });
     }
 
-    /// Ends that call, unless it has ended.
+    /// Aborts that script if it is still running.
     pub(super) fn end(&mut self, resource: String, node: String) {
         let _ = self.called.remove(&(resource, node)).map(|stop| stop.send(()));
     }

@@ -1,5 +1,5 @@
-//! The files by which others find this daemon and its workers: the pidfile, the control socket, the locks. Looks from time to time whether they are
-//! there, and makes them again when somebody has emptied /run, or mounted something over it. Decides nothing else.
+//! Maintains the files by which other processes find this daemon and its workers: the pidfile, the control socket and
+//! the locks. They are checked periodically, and recreated if /run was emptied or mounted over.
 
 use std::cell::RefCell;
 use std::path::PathBuf;
@@ -13,16 +13,17 @@ use super::workers::Workers;
 use crate::os::clock;
 use crate::os::pidfile::Pidfile;
 
-/// The locks of the workers are looked at so often, unless other files are gone: a thousand cost a millisecond each time.
+/// The interval for checking the workers' locks, unless other files are missing. Checking a thousand takes a
+/// millisecond.
 const LOOK_EVERY: Duration = Duration::from_secs(30);
 
-/// When they are looked at, and what was told of them.
+/// The state of the periodic file check.
 pub(super) struct Files {
     pidfile: Rc<RefCell<Pidfile>>,
-    /// The pidfile beside which the workers and the roles are: this one, or that of an earlier daemon.
+    /// The pidfile beside which the workers' files and the roles are: this daemon's, or an earlier one's.
     found_by: PathBuf,
     due: Instant,
-    /// Why one of them cannot be made again.
+    /// The logged reason why a file cannot be recreated.
     told: Option<String>,
 }
 
@@ -35,12 +36,12 @@ impl Files {
         self.found_by.clone()
     }
 
-    /// Another daemon follows.
+    /// Marks the pidfile as passed on to the next daemon.
     pub(super) fn pass_on(&self) {
         self.pidfile.borrow_mut().pass_on();
     }
 
-    /// Makes again what is gone.
+    /// Recreates the files that are missing.
     pub(super) fn mind(&mut self, callers: &mut Callers, workers: &Workers) {
         let (mut gone, mut failed) = (Vec::new(), None);
         let mut pidfile = self.pidfile.borrow_mut();
@@ -58,7 +59,7 @@ impl Files {
         gone.extend(socket);
         if !gone.is_empty() || clock::now() >= self.due {
             self.due = clock::now() + LOOK_EVERY;
-            // Each has its own, and makes it again itself.
+            // Each worker recreates its own lock.
             workers.renew_locks(!gone.is_empty());
         }
         if !gone.is_empty() {

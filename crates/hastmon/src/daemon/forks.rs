@@ -22,28 +22,28 @@ use crate::ipc::{Channel, pair, start_self};
 use crate::os::realtime::Starter;
 use crate::os::{heap, title};
 
-/// A forker answers within a millisecond, and on a machine that does more than it can within a second or two. One that has not after this time hangs, and
-/// every takeover with it: it is killed, and another one asked.
+/// A fork server that has not replied within this time is killed and replaced, because it blocks every takeover. It
+/// normally replies within a millisecond, or a second or two on an overloaded host.
 const SILENCE: Duration = Duration::from_secs(3);
 /// A fork server is not replaced sooner than this after its start, so that one that cannot run does not keep the daemon busy.
 const RESTART_SPACING: Duration = Duration::from_secs(1);
-/// A worker that has closed its channel ends at once: it is looked for that often,
+/// The first interval for polling a worker that has closed its channel. It normally exits at once.
 const LOOK_FIRST: Duration = Duration::from_millis(1);
-/// and when it does not, less and less often.
+/// The longest interval for polling a worker that has not exited yet.
 const LOOK_LAST: Duration = Duration::from_millis(64);
 
 /// Starts workers.
 #[derive(Debug)]
 pub(super) struct Forks {
     starter: Rc<Starter>,
-    /// Of the forker: the pidfile, and how it starts this daemon again, if that is its business.
+    /// The fork server's arguments: the pidfile, and the command to restart this daemon if that is its job.
     arguments: Vec<OsString>,
-    /// The forker or the service manager starts another daemon when this one dies.
+    /// The fork server or the service manager starts another daemon when this one dies.
     pub(super) is_followed: bool,
     realtime: bool,
-    /// One that began now would take the end of this daemon for its death.
+    /// The daemon is exiting. A fork server started now would mistake that for a crash.
     has_ended: Cell<bool>,
-    /// Held while one is started.
+    /// Locked while a fork server is being started.
     forker: Mutex<Option<Rc<Forker>>>,
 }
 
@@ -51,11 +51,11 @@ pub(super) struct Forks {
 #[derive(Debug)]
 struct Forker {
     channel: Channel,
-    /// Held from a question to its answer.
+    /// Locked from a request until its reply.
     turn: Mutex<()>,
-    /// It has ended, or must.
+    /// The process has exited, or must be killed.
     is_lost: Cell<bool>,
-    /// Its end is no fault.
+    /// The exit of the process is expected.
     is_dismissed: Cell<bool>,
     kill: Notify,
 }
@@ -80,30 +80,30 @@ impl Forks {
         Self { starter, arguments, is_followed, realtime, has_ended: Cell::new(false), forker: Mutex::new(None) }
     }
 
-    /// This daemon ends in order: nobody shall start it again.
+    /// Tells the fork server that this daemon exits in order and must not be restarted.
     pub(super) async fn say_farewell(&self) {
         self.has_ended.set(true);
-        // One may be starting in this moment.
+        // A fork server may be starting right now.
         if let Ok(forker) = tokio::time::timeout(SILENCE, self.forker.lock()).await
             && let Some(forker) = forker.as_ref()
         {
-            // One that does not read is dead or hangs, and starts nothing.
+            // A fork server that does not read is dead or hung, and restarts nothing.
             let _ = forker.channel.try_send(&ToForker::Farewell);
             forker.is_dismissed.set(true);
         }
     }
 
-    /// Tells the forker when the next sign of life is due. False: it has to be told again.
+    /// Tells the fork server when the next keepalive is due. Returns `false` if it must be sent again.
     pub(super) fn show_life(&self, next: Option<Instant>) -> bool {
         let forker = self.forker.try_lock().ok().and_then(|forker| forker.clone());
-        // One that has missed a sign would kill this daemon for nothing.
+        // Replace a fork server that missed a keepalive, because it would wrongly kill this daemon.
         let tell = |forker: Rc<Forker>| {
             forker.channel.try_send(&ToForker::Alive(next)).inspect_err(|_| forker.give_up()).is_ok()
         };
         forker.is_some_and(tell) || next.is_none()
     }
 
-    /// Starts the forker, if it is to watch over this daemon and is not there.
+    /// Starts the fork server if it should supervise this daemon and is not running.
     pub(super) fn keep(self: Rc<Self>) {
         if self.is_followed {
             tokio::task::spawn_local(async move {
@@ -114,15 +114,15 @@ impl Forks {
         }
     }
 
-    /// Starts a worker with this title.
+    /// Starts a worker with this process title.
     ///
     /// # Errors
-    /// There is no process for it.
+    /// Fails if the fork server or the worker process cannot be started.
     pub(super) async fn start(self: &Rc<Self>, title: &str) -> io::Result<(Fork, Channel)> {
         let forker = self.living().await?;
         let started = forker.fork(title).await;
         if started.is_err() && forker.is_lost.get() {
-            // It has died since the last start, or hangs.
+            // The fork server has died since the last start, or hangs.
             return self.living().await?.fork(title).await;
         }
         started
@@ -136,7 +136,7 @@ impl Forks {
         if self.has_ended.get() {
             return Err(io::Error::other("the daemon ends"));
         }
-        // With one heap for all threads, one that is realtime would wait for those that are not.
+        // With one heap for all threads, a realtime thread would wait for the others.
         let sparing = heap::sparing().filter(|_| !self.realtime);
         let (process, channel) = start_self(&self.starter, TITLE, &self.arguments, sparing).await?;
         let new = Rc::new(Forker {
@@ -178,7 +178,7 @@ impl Forker {
     }
 
     async fn fork(self: &Rc<Self>, title: &str) -> io::Result<(Fork, Channel)> {
-        // When there is no answer, this end is closed, and a worker that has begun all the same ends.
+        // Without a reply this end is closed, so a worker that was forked anyway exits.
         let (ours, theirs) = pair()?;
         let started: Started = self.ask(&ToForker::Start(title.to_string()), &[theirs.as_fd()]).await?;
         let pid = Pid::from_raw(started.map_err(io::Error::other)?).ok_or(io::ErrorKind::InvalidData)?;
@@ -208,14 +208,15 @@ impl Forker {
 }
 
 impl Fork {
-    /// Kills it. Its number cannot be another's yet: only [`end`](Self::end) makes the forker forget it; and when the forker has died, its channel
-    /// is open for as long as it lives.
+    /// Kills the worker. Its pid cannot have been reused: only [`end`](Self::end) makes the fork server reap it. If the
+    /// fork server has died, the worker's channel stays open as long as it lives.
     fn kill(&self) {
-        // Fails only when it has ended already.
+        // Fails only if the worker has already exited.
         let _ = kill_process(self.pid, Signal::KILL);
     }
 
-    /// Waits for the end of a worker that has closed its channel, and kills it when it is to be; `None` when nobody can tell how it ended.
+    /// Waits for the exit of a worker that has closed its channel, and kills it on request. Returns `None` if its exit
+    /// status is unknown.
     pub(super) async fn end(&self, kill: &Notify) -> Option<Exit> {
         let mut pause = LOOK_FIRST;
         loop {

@@ -1,4 +1,5 @@
-//! The links that this daemon has opened to those of other nodes, a task for each. Talks and tells; never looks into a message.
+//! The links that this daemon has opened to other nodes, with one task each. Forwards messages without interpreting
+//! them.
 
 use std::cell::Cell;
 use std::collections::HashMap;
@@ -18,14 +19,15 @@ use crate::resolver::Resolver;
 use crate::session::{SessionError, refusal_text};
 use crate::ways::{Call, CallError, Closing, Heard, Kept};
 
-/// Messages that may wait for a node to read them: the few that the core leaves unanswered, and the last words of all resources.
+/// The maximum number of unsent messages per link: the few that await a reply, plus the shutdown messages of all
+/// resources.
 const MAX_UNSENT: usize = 1024;
 
 #[derive(Debug)]
 pub(super) struct Links {
     news: mpsc::Sender<News>,
     resolver: Resolver,
-    /// New connections leave from this address.
+    /// The source address of new connections.
     pub(super) source: Option<IpAddr>,
     open: HashMap<LinkId, Open>,
     closing: Closing,
@@ -34,7 +36,7 @@ pub(super) struct Links {
 #[derive(Debug)]
 struct Open {
     kept: Kept,
-    /// The other side has welcomed us: something may have been said.
+    /// The peer has accepted the link, so messages may have been sent.
     is_up: Rc<Cell<bool>>,
 }
 
@@ -43,17 +45,17 @@ impl Links {
         Self { news, resolver, source: None, open: HashMap::new(), closing: Closing::default() }
     }
 
-    /// Makes connections for a node that the others expect at these addresses.
+    /// The dialer for this node, which its peers expect at the addresses `called`.
     pub(super) fn dialer(&self, called: &[Address]) -> Dialer {
         Dialer { source: self.source, own: literal(called), resolver: self.resolver.clone() }
     }
 
-    /// Opens a link, and keeps it.
+    /// Opens a link and starts its task.
     pub(super) fn open(&mut self, id: LinkId, LinkCall { address, not_there, key, timeout, hello, called }: LinkCall) {
         let (outbox, unsent) = outbox(MAX_UNSENT);
         let is_up = Rc::new(Cell::new(false));
         let (news, up, has_key) = (self.news.clone(), Rc::clone(&is_up), key.is_some());
-        // Boxed: what the handshake needs is not kept for as long as the link.
+        // Boxed, so that the handshake's memory is not kept for the life of the link.
         let opened =
             Box::pin(Box::new(Call { dialer: self.dialer(&called), address, not_there, key, hello, timeout }).open());
         let task = tokio::task::spawn_local(async move {
@@ -79,7 +81,7 @@ impl Links {
         self.open.insert(id, Open { kept: Kept::new(task, outbox), is_up });
     }
 
-    /// Says something. The link is lost when the other node does not read what it is told.
+    /// Sends a message. Returns the loss of the link if the peer does not read its messages.
     pub(super) fn say(&mut self, id: LinkId, message: List) -> Option<Input> {
         (self.open.get(&id)?.kept.outbox.put(message) == Err(Refused::Full)).then(|| {
             self.forget(id);
@@ -87,18 +89,18 @@ impl Links {
         })
     }
 
-    /// A link is lost.
+    /// Forgets a lost link.
     pub(super) fn forget(&mut self, id: LinkId) {
         self.open.remove(&id);
     }
 
-    /// Closes a link. What was said over it leaves first.
+    /// Closes a link after its queued messages have been sent.
     pub(super) fn close(&mut self, id: LinkId) {
-        // Over one that is not up nothing has been said: a host that is cut off must not hold up the end.
+        // Nothing was sent on a link that is not up. Do not let an unreachable host delay the shutdown.
         self.open.remove(&id).into_iter().filter(|open| open.is_up.get()).for_each(|open| self.closing.add(open.kept));
     }
 
-    /// Closes all, and waits for that.
+    /// Closes all links and waits until that is done.
     pub(super) async fn end(mut self) {
         let open: Vec<LinkId> = self.open.keys().copied().collect();
         open.into_iter().for_each(|id| self.close(id));
@@ -116,7 +118,8 @@ fn loss_of(error: &CallError, called: &[Address], has_key: bool) -> Loss {
     }
 }
 
-/// Why another node does not know this one. `called`: where the others expect it, by its own file.
+/// The likely reasons why a peer does not know this node. `called` holds this node's addresses in its own
+/// configuration.
 fn why_strange(from: &IpAddr, called: &[Address], has_key: bool) -> String {
     let ways: Vec<&Address> = called.iter().flat_map(Address::ways).collect();
     let is_elsewhere = !ways.is_empty() && ways.iter().all(|way| matches!(way.host, Host::Ip(ip) if ip != *from));

@@ -1,6 +1,6 @@
-//! Whether the parts of the resources could work on this node: a standby without the disk, the unit or the program of its resource takes nothing over,
-//! and somebody should know before. And whether the programs that run here can print what they want to. Each look is a process of its own, so one that
-//! hangs holds up nothing. Decides nothing.
+//! Checks whether the parts of each resource could work on this node. A standby without the disk, unit or program of
+//! its resource cannot take over, and the operator should know in advance. Also checks that programs running here have
+//! space for their output. Each check is a separate process, so a hanging one blocks nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -28,21 +28,23 @@ use crate::os::realtime::Starter;
 use crate::parts::{CHECK, NEW, ROOM};
 use crate::script::{group_of, prepare, printable};
 
-/// So often is looked at what stands by: a disk or a unit does not go within moments.
+/// The interval for checking the parts on a standby. A disk or a unit rarely disappears suddenly.
 const LOOK_EVERY: Duration = Duration::from_secs(60);
-/// The same after a fault: who mends it wants to see that.
+/// The check interval after a fault, so that a fix is seen quickly.
 const LOOK_AGAIN: Duration = Duration::from_secs(5);
-/// Between two looks passes this many times what the first has taken: with a thousand resources they take a fiftieth of a processor.
+/// The delay after a check, as a multiple of its duration. The checks then use at most a fiftieth of a CPU.
 const PAUSES: u32 = 49;
-/// A look takes some milliseconds, and an agent has its own program to ask. What takes longer hangs, and so would a start.
+/// The timeout of a check, which normally takes milliseconds, or longer if an agent queries its program. A slower check
+/// hangs, and so would a start.
 const LONGEST_LOOK: Duration = Duration::from_secs(10);
 
-/// So often room is kept for what programs print: one process sees to all of them, and what is kept has to last until it comes again.
+/// The interval for reserving space for program output. One process does it for all programs, and the space must last
+/// until its next run.
 const KEEP_ROOM_EVERY: Duration = Duration::from_secs(20);
-/// Where the file system is full to which all programs of a host print, their workers look one after the other.
+/// The delay between workers that recheck, when the file system that all programs write to is full.
 const BETWEEN_WORKERS: Duration = Duration::from_millis(50);
 
-/// What a resource is made of on this node.
+/// A resource whose parts are checked on this node.
 #[derive(Clone, Debug)]
 pub(super) struct Subject {
     resource: String,
@@ -57,7 +59,8 @@ impl Subject {
     }
 }
 
-/// The links of this host. A cable is pulled within a moment, and a switchover must not stop a service for a standby that has lost it.
+/// Watches this host's network links. A cable can be pulled at any moment, and a switchover must not stop a service for
+/// a standby without one.
 struct Links(AsyncFd<OwnedFd>, Holds);
 
 impl Links {
@@ -66,7 +69,7 @@ impl Links {
         Some(Self(watched(descriptor, Interest::READABLE).ok()?, holds))
     }
 
-    /// Waits until one has changed; `None`: that cannot be seen.
+    /// Waits until a link has changed. Returns `None` if links cannot be watched.
     async fn change(&self) -> Option<()> {
         while self.1(self.0.get_ref()) {
             self.0.readable().await.ok()?.clear_ready();
@@ -75,7 +78,7 @@ impl Links {
     }
 }
 
-/// All resources that have parts, but for those that are only watched here.
+/// All resources that have parts, except those for which this node is a witness.
 pub(super) fn subjects(daemon: &Daemon) -> Vec<Subject> {
     daemon.resources().iter().filter_map(|of| subject(of.settings(), &daemon.config().node, of.role())).collect()
 }
@@ -90,25 +93,26 @@ fn subject(settings: &Resource, node: &str, role: Role) -> Option<Subject> {
     })
 }
 
-/// Whether a part may be the reason. It is looked at now: one that is found at fault is seen when it is mended, and the node holds off no longer.
+/// Whether a faulty part may have caused this event. The parts are then checked at once, so that a later fix is noticed
+/// and ends the hold-off.
 pub(super) const fn may_be_of_parts(event: &Event) -> bool {
     matches!(event, Event::RoleChanged { reason: RoleReason::GaveUp(GiveUp::StartsFailed(_)), .. })
 }
 
-/// The [`subjects`] of this moment; `None` when the daemon ends.
+/// Asks the main loop for the current [`subjects`]. Returns `None` when the daemon exits.
 async fn ask_loop(news: &mpsc::Sender<News>) -> Option<Vec<Subject>> {
     let (asks, answer) = oneshot::channel();
     news.send(News::Subjects(asks)).await.ok()?;
     answer.await.ok()
 }
 
-/// Looks, as long as this process lives: at all until their parts can work, and then now and then at what stands by. `changed`: another configuration is
-/// in force, or starts have failed.
+/// Checks the parts for the life of the process: all resources until their parts work, and then standbys periodically.
+/// `changed` signals a new configuration or failed starts.
 pub(super) async fn watch(news: mpsc::Sender<News>, starter: Rc<Starter>, changed: Rc<Notify>) {
-    // Those that can work, with what they are made of.
+    // The resources whose parts passed the check, with those parts.
     let mut seen: BTreeMap<String, Program> = BTreeMap::new();
     let mut links = None;
-    // The next look at all of them. Before that, a link that has changed concerns those with an address alone.
+    // The time of the next full check. Before then, a link change affects only resources with an address.
     let mut due = None;
     loop {
         let Some(subjects) = ask_loop(&news).await else { return };
@@ -131,7 +135,7 @@ pub(super) async fn watch(news: mpsc::Sender<News>, starter: Rc<Starter>, change
                     }
                     let _ = news.send(News::Input(Input::Looked { resource, result })).await;
                 }
-                // The system starts nothing at the moment: that says nothing of the parts.
+                // The system cannot start processes right now, which says nothing about the parts.
                 Err(error) => log::debug!(target: &subject.resource, "its parts were not looked at: {error}"),
             }
             tokio::time::sleep((clock::now().since(began) * PAUSES).min(LOOK_EVERY)).await;
@@ -141,14 +145,14 @@ pub(super) async fn watch(news: mpsc::Sender<News>, starter: Rc<Starter>, change
             biased;
             () = changed.notified() => None,
             () = tokio::time::sleep(next.since(clock::now())) => None,
-            // However often links change, the time for all comes.
+            // The full check must still happen, however often links change.
             Some(()) = async { links.as_ref()?.change().await } => Some(next).filter(|next| clock::now() < *next),
         };
     }
 }
 
-/// Keeps room for what the programs of this node print, as long as this process lives. That takes one process for all of them. Their workers look, and
-/// tell of it, when there is none to be had any more, and when there is again.
+/// Reserves space for the output of this node's programs, for the life of the process. When space runs out or returns,
+/// the affected workers recheck and report it.
 pub(super) async fn keep_room(news: mpsc::Sender<News>, starter: Rc<Starter>) {
     let mut lacking = BTreeSet::new();
     loop {
@@ -169,7 +173,7 @@ pub(super) async fn keep_room(news: mpsc::Sender<News>, starter: Rc<Starter>) {
     }
 }
 
-/// The resources of which a program runs here that cannot print, or soon could not.
+/// The resources with a program running here that has no space for its output, or soon will not.
 async fn lack_room(starter: &Starter, subjects: &[Subject]) -> io::Result<BTreeSet<String>> {
     let programs = |subject: &Subject| match &subject.exec {
         Program::Parts(parts) => parts.iter().filter(|part| matches!(part, Part::Process(_))).count(),
@@ -189,8 +193,8 @@ async fn lack_room(starter: &Starter, subjects: &[Subject]) -> io::Result<BTreeS
     Ok(String::from_utf8_lossy(&output.stdout).lines().map(str::to_owned).collect())
 }
 
-/// What cannot work here of a configuration that is not in force yet: with it the daemon would stop what runs, and start nothing. Looks at what is new in
-/// it, and no longer than [`LONGEST_LOOK`] at all of that.
+/// The faults in the new parts of a configuration that is not yet in effect. With such a fault, the daemon would stop
+/// the resource and be unable to start it. All checks together take at most [`LONGEST_LOOK`].
 pub(super) async fn faults_of_new(starter: &Starter, config: &Config, in_force: &[Subject]) -> Vec<String> {
     let is_new = |new: &Subject| in_force.iter().all(|old| (&old.resource, &old.exec) != (&new.resource, &new.exec));
     let of_config = config.resources.iter().filter_map(|of| subject(of, &config.node, of.role_on_start));
@@ -208,10 +212,10 @@ pub(super) async fn faults_of_new(starter: &Starter, config: &Config, in_force: 
     faults
 }
 
-/// Why the parts cannot work, one after the other.
+/// Checks the parts of one resource. The inner error lists why they cannot work.
 ///
 /// # Errors
-/// It could not be looked.
+/// Fails if the check itself could not be run.
 async fn look(starter: &Starter, subject: &Subject, is_new: bool) -> io::Result<Result<(), String>> {
     let Subject { resource, exec, node, role } = subject;
     let reason = "hastmon looks whether its parts could work on this node";
@@ -228,13 +232,13 @@ async fn look(starter: &Starter, subject: &Subject, is_new: bool) -> io::Result<
     }
 }
 
-/// What a look has printed; `None`: it has not ended in time, and was killed.
+/// Runs a check and returns its output; `None` if it timed out and was killed.
 pub(super) async fn run(starter: &Starter, mut command: Command) -> io::Result<Option<Output>> {
     command.stdout(Stdio::piped()).stderr(Stdio::null()).kill_on_drop(true);
     let child = starter.start(command).await?;
     let group = group_of(&child);
     let Ok(output) = tokio::time::timeout(LONGEST_LOOK, child.wait_with_output()).await else {
-        // Fails only when the group is gone.
+        // Fails only if the group is already gone.
         group.into_iter().for_each(|group| _ = kill_process_group(group, Signal::KILL));
         return Ok(None);
     };

@@ -1,5 +1,5 @@
-//! The process of the main daemon: one loop that waits for everything at once, asks [`hastmon_core::daemon::Daemon`] what to do, and
-//! does it. Decides nothing itself.
+//! The daemon process: one loop that waits for all inputs, passes them to [`hastmon_core::daemon::Daemon`], and
+//! executes the resulting actions. Makes no decisions itself.
 
 mod beginning;
 mod callers;
@@ -64,51 +64,52 @@ use crate::os::{clock, log};
 use crate::resolver::{LOOK_EVERY, Resolver};
 use crate::store::writer::What;
 
-/// News from the tasks of this process that wait in line; a task that finds the line full waits, and its peer with it.
+/// The capacity of each event queue. A task that finds the queue full waits, and so does its peer.
 const MAX_NEWS: usize = 256;
 
-/// A daemon that leaves spends this part of what is left of the shortest permit on its last words. The rest is for the next one.
+/// An exiting daemon spends at most the remaining time of the shortest permit, divided by this value, on its last
+/// messages. The rest is for the next daemon.
 const LEAVING_PARTS: u32 = 10;
 
-/// What the tasks of the daemon tell its loop.
+/// An event that a task of the daemon sends to the main loop.
 #[derive(Debug)]
 enum News {
-    /// For the core.
+    /// An input for the core.
     Input(Input),
-    /// Somebody has connected.
+    /// A connection was accepted.
     Accepted(callers::Accepted),
     /// The first message of a connection, or why there is none.
     Heard(callers::Heard),
-    /// What a worker has done at that moment.
+    /// A worker's report, with the time at which it was made.
     Account(WorkerId, Instant, Account),
-    /// A worker has told of an event.
+    /// An event that a worker has logged.
     Told { resource: String, at: Instant, event: Box<Event> },
-    /// Something has happened to this process, or by the way of what it does for a resource.
+    /// An event of this process, optionally about one resource.
     Event(Option<String>, Box<Event>),
-    /// Somebody wants to look at the parts of the resources.
+    /// A request for the resources whose parts must be checked.
     Subjects(oneshot::Sender<Vec<Subject>>),
     /// The task that updates the drop-ins of units asks which units are guarded.
     GuardedUnits(oneshot::Sender<units::Guarded>),
-    /// Somebody has seen that something around this resource is not as it was.
+    /// Something around this resource has changed, so its worker must check it again.
     LookAgain(String),
-    /// Copies of the connections to a secondary of protocol 0, for a worker.
+    /// Copies of the protocol 0 connections to a secondary, for a worker.
     Lent(WorkerId, [OwnedFd; 2]),
-    /// A collector wants the metrics.
+    /// A request for the metrics.
     Scrape(oneshot::Sender<String>),
-    /// The configuration was read again, and its sockets are open.
+    /// The result of reloading the configuration and opening its sockets.
     Loaded(Result<(Box<Config>, Sockets), ReloadError>),
 }
 
-/// Where news wait for the loop. A task gets one message in for each round of its line, so a link, which carries all leases, must not stand in one with a
-/// thousand guardians.
+/// The event queues of the main loop. Senders take turns, so a link, which carries all leases, must not share a queue
+/// with a thousand workers.
 struct Inbox {
-    /// From the network, and from the disk of the votes.
+    /// Events from the network and from the vote store.
     urgent: mpsc::Receiver<News>,
     others: mpsc::Receiver<News>,
 }
 
 impl Inbox {
-    /// From either line by chance: a flood in one holds up nothing in the other.
+    /// Receives from a randomly chosen queue, so that a flood in one does not block the other.
     async fn recv(&mut self) -> Option<News> {
         tokio::select! {
             news = self.urgent.recv() => news,
@@ -133,23 +134,23 @@ impl Signals {
     }
 }
 
-/// What carries the decisions out.
+/// The I/O side of the daemon, which executes the core's actions.
 struct Shell {
     source: Source,
     callers: Callers,
-    /// Starts processes without the precedence of this process.
+    /// Starts processes without this process's raised priority.
     starter: Rc<Starter>,
     workers: Workers,
     checks: Checks,
-    /// Of the hardware watchdog.
+    /// Manages the process that feeds the hardware watchdog.
     feeder: Feeder,
     files: Files,
-    /// `None`: among originals, and when it has been left to the next daemon.
+    /// The saved roles file; `None` in legacy mode, and once it has been left for the next daemon.
     roles: Option<roles::Note>,
     links: Links,
     originals: Originals,
     votes: Votes,
-    /// Tells who looks at the parts of the resources that there may be new ones, or a new fault.
+    /// Wakes the part checks when there may be new parts or a new fault.
     parts_changed: Rc<Notify>,
     /// Wakes the task that updates the drop-ins of units.
     reloaded: Rc<Notify>,
@@ -157,19 +158,19 @@ struct Shell {
     resolver: Resolver,
     manager: Manager,
     news: mpsc::Sender<News>,
-    /// The sockets of the configuration that was read, while it is decided whether it comes into force.
+    /// The sockets of a newly loaded configuration, while the core decides whether to apply it.
     opened: Option<Sockets>,
     fences: Fences,
-    /// When the names of the configuration are looked up again, and the files of this daemon are looked after.
+    /// When to next resolve the configured host names and check the daemon's files.
     names_due: Instant,
-    /// What is known from before the start.
+    /// The state recovered from before the start.
     found: Found,
-    /// What the file said of the state directory at the start; None: `-s` names it.
+    /// The configured state directory at startup; `None` if `-s` overrides it.
     statedir_wanted: Option<String>,
 }
 
 impl Shell {
-    /// The loop. Gives the resources that could not be stopped at its end.
+    /// Runs the main loop. Returns the resources that could not be stopped at shutdown.
     async fn run(
         mut self,
         config: Config,
@@ -183,7 +184,7 @@ impl Shell {
         self.source.warn_of_weak_secrets(&config);
         self.set_node(&config.node, &self.callers.sockets());
         self.feeder.adopt(config.hardware_watchdog.as_deref(), config.resources.iter());
-        // Before there is one, too: that of the daemon before still listens.
+        // Set the socket even before our feeder runs, because the previous daemon's feeder still listens.
         self.workers.set_feeder(self.feeder.socket());
         let mut found = core::mem::take(&mut self.found);
         self.workers.keep_forker();
@@ -218,15 +219,16 @@ impl Shell {
                     Some(Input::Timer)
                 }
             };
-            // A second signal to stop: the workers stop their resources by themselves when the daemon is gone.
+            // A second stop signal: exit at once. The workers stop their resources by themselves when the daemon is
+            // gone.
             let Some(input) = input else { break };
             let actions = daemon.handle(clock::now(), input);
             ended = self.carry_out(&daemon, actions);
-            // What was not adopted is closed.
+            // Close the sockets of a configuration that was not applied.
             self.opened = None;
             self.events.deeds_at = None;
         }
-        // No task shall wait for room in it.
+        // Close the queues, so that no task blocks on them.
         inbox.urgent.close();
         inbox.others.close();
         self.workers.say_farewell().await;
@@ -240,21 +242,21 @@ impl Shell {
         daemon.left_to_itself().to_vec()
     }
 
-    /// What is done every few seconds, if it is due.
+    /// Does the periodic work, if it is due.
     fn look_around(&mut self, daemon: &Daemon, is_stopping: bool) {
         if clock::now() < self.names_due {
             return;
         }
         self.look_up_names(daemon);
         self.files.mind(&mut self.callers, &self.workers);
-        // It forgets those that have ended.
+        // Skip this during shutdown, when the core forgets the resources that have ended.
         if !is_stopping {
             self.roles.iter_mut().for_each(|note| note.keep(Roles::of(daemon.resources())));
             self.workers.keep_forker();
         }
     }
 
-    /// When there is something to do, whatever happens.
+    /// The earliest time at which the loop must run without any input.
     fn next_deadline(&self, daemon: &Daemon) -> Option<Instant> {
         [Some(self.names_due), daemon.next_deadline(), self.manager.due(), self.workers.sign_due()]
             .into_iter()
@@ -262,7 +264,7 @@ impl Shell {
             .min()
     }
 
-    /// Has the configuration read again.
+    /// Starts reloading the configuration.
     fn reload(&self, daemon: &Daemon) {
         ::log::info!("reading the configuration again");
         self.manager.reloading();
@@ -272,13 +274,13 @@ impl Shell {
         tokio::task::spawn_local(async move { news.send(News::Loaded(read.await)).await });
     }
 
-    /// What others need to know of this node: its name, and where its connections leave from.
+    /// Passes this node's name and source address to the components that need them.
     fn set_node(&mut self, node: &str, sockets: &Sockets) {
         self.checks.set_node(node);
         self.links.source = sockets.source();
     }
 
-    /// The configuration that was read is in force.
+    /// Applies the newly loaded configuration.
     fn adopt(&mut self, daemon: &Daemon) {
         if let Some(sockets) = self.opened.take() {
             self.set_node(&daemon.config().node, &sockets);
@@ -308,7 +310,7 @@ impl Shell {
                         self.originals.forget(*id);
                     }
                     Input::Checked(all) => all.iter().for_each(|checked| self.checks.ended(checked)),
-                    // The next one has heard nothing yet.
+                    // A new feeder has no state yet, so the workers must send theirs again.
                     Input::HardwareWatchdog(_) => self.workers.set_feeder(self.feeder.socket()),
                     _ => {}
                 }
@@ -327,7 +329,7 @@ impl Shell {
                 None
             }
             News::Subjects(looks) => {
-                // It waits for that.
+                // The requesting task is waiting, so this cannot fail.
                 let _ = looks.send(looks::subjects(daemon));
                 None
             }
@@ -344,7 +346,7 @@ impl Shell {
                 None
             }
             News::Scrape(collector) => {
-                // It may have gone.
+                // The collector may have disconnected.
                 let _ = collector.send(self.events.metrics(daemon));
                 None
             }
@@ -354,13 +356,13 @@ impl Shell {
         }
     }
 
-    /// The configuration was read again, or cannot be used.
+    /// Converts the result of a reload into an input for the core.
     fn understand_loaded(&mut self, daemon: &Daemon, outcome: Result<(Box<Config>, Sockets), ReloadError>) -> Input {
         self.manager.ready();
         match outcome {
             Ok((mut config, sockets)) => {
                 self.source.warn_of_weak_secrets(&config);
-                // As at the start, -s goes before it.
+                // As at startup, `-s` overrides the configured directory.
                 if self.statedir_wanted.as_ref().is_none_or(|wanted| *wanted == config.statedir) {
                     config.statedir.clone_from(&daemon.config().statedir);
                 }
@@ -380,7 +382,8 @@ impl Shell {
         }
     }
 
-    /// Starts a look-up for each name that is due, and sets when to do so again. What the system's log has not taken is offered again, too.
+    /// Starts a lookup for each name that is due, and schedules the next round. Also retries log lines that syslog has
+    /// not accepted.
     fn look_up_names(&mut self, daemon: &Daemon) {
         log::retry();
         for name in daemon.names_to_resolve() {
@@ -394,7 +397,7 @@ impl Shell {
         self.names_due = clock::now() + LOOK_EVERY;
     }
 
-    /// An event of the core.
+    /// Handles an event of the core.
     fn tell(&mut self, daemon: &Daemon, resource: Option<&str>, event: Event) {
         if matches!(event, Event::RoleChanged { .. }) {
             self.names_due = self.names_due.min(roles::due(daemon.resources().len()));
@@ -405,13 +408,13 @@ impl Shell {
         self.events.tell(daemon, resource, event);
     }
 
-    /// Tells the core what came of an action, in the next turn.
+    /// Queues an input for the core's next step, such as the result of an action.
     fn tell_self(&self, input: Input) {
         let news = self.news.clone();
         tokio::task::spawn_local(async move { news.send(News::Input(input)).await });
     }
 
-    /// Does what was decided; says whether that was the end.
+    /// Executes the actions. Returns `true` if the daemon must exit.
     fn carry_out(&mut self, daemon: &Daemon, actions: Vec<Action>) -> bool {
         for action in actions {
             match action {
@@ -473,12 +476,13 @@ impl Shell {
     }
 }
 
-/// A number that no other start of a daemon has. It need not be secret, so the clock will do where there is no chance.
+/// A number that differs for each start of a daemon. It need not be secret, so the clock is the fallback without a
+/// random source.
 fn seed() -> u64 {
     getrandom::u64().unwrap_or_else(|_| clock::now().as_nanos())
 }
 
-/// The first signal stops the daemon in order, the second one at once.
+/// Handles a stop signal. The first starts an orderly shutdown, and the second exits at once.
 fn stop(stopping: &mut bool) -> Option<Input> {
     if std::mem::replace(stopping, true) {
         ::log::warn!("told to stop a second time: leaving; the workers stop what still runs");

@@ -1,5 +1,5 @@
-//! Tells a script of the administrator what happens: one call for each event, one after the other, never more often than somebody reads.
-//! Nothing waits for it: no decision, no other script, no worker. What there is to tell is said by [`Event::is_for_notify`].
+//! Runs the administrator's `notify` script, once per event, sequentially and rate-limited. No decision, script or
+//! worker waits for it. [`Event::is_for_notify`] selects the events.
 
 use std::cell::Cell;
 use std::process::Stdio;
@@ -22,18 +22,19 @@ use crate::os::clock;
 use crate::os::realtime::Starter;
 use crate::script::{errand, why_not_started};
 
-/// Events that may wait for their call. More would be told when they are old; those that are left out are counted.
+/// The maximum number of queued events. More would be stale when delivered, so they are dropped and counted.
 const MAX_WAITING: usize = 64;
-/// Calls in a row that are made at once: a failover of many resources is told as such.
+/// The number of runs allowed without delay, so that a failover of many resources is reported in full.
 const BURST: u32 = 20;
-/// After a burst there is one call in this time, which says how many were left out; in quiet times each makes up for one of a burst.
+/// After a burst, one run is allowed per interval, and it reports how many events were dropped. Each quiet interval
+/// restores one run of the burst.
 const INTERVAL: Duration = Duration::from_secs(10);
-/// A call that takes longer is ended: a mail server that does not answer must not hold up what is told next.
+/// The timeout of a run. An unresponsive mail server must not block later notifications.
 const CALL_TIME: Duration = Duration::from_secs(30);
-/// At its end the daemon waits so long for what it has to tell last: that a `stop` has failed, say.
+/// How long an exiting daemon waits for its last notifications, such as a failed `stop`.
 const END_TIME: Duration = Duration::from_secs(2);
 
-/// How it went so far.
+/// Counters of the notification results.
 #[derive(Debug, Default)]
 pub(super) struct Counts {
     pub(super) done: Cell<u64>,
@@ -41,7 +42,7 @@ pub(super) struct Counts {
     pub(super) left_out: Cell<u64>,
 }
 
-/// The way to the script.
+/// The handle for queueing notifications.
 #[derive(Debug)]
 pub(super) struct Notifier {
     jobs: mpsc::Sender<Job>,
@@ -49,14 +50,14 @@ pub(super) struct Notifier {
     pub(super) counts: Rc<Counts>,
 }
 
-/// A call to be made.
+/// A queued notification.
 #[derive(Debug)]
 struct Job {
     path: String,
     record: Record,
 }
 
-/// What a script is told: the event, and how many were left out before it.
+/// The script's input: the event, and how many events were dropped before it.
 #[derive(Serialize)]
 struct Notice<'a> {
     #[serde(flatten)]
@@ -65,7 +66,7 @@ struct Notice<'a> {
 }
 
 impl Notifier {
-    /// `starter`: starts scripts without the precedence of this process.
+    /// `starter` starts scripts without this process's raised priority.
     pub(super) fn new(news: mpsc::Sender<News>, starter: Rc<Starter>) -> Self {
         let (jobs, waiting) = mpsc::channel(MAX_WAITING);
         let counts = Rc::new(Counts::default());
@@ -73,14 +74,14 @@ impl Notifier {
         Self { jobs, task: tokio::task::spawn_local(caller.work(waiting)), counts }
     }
 
-    /// Has a script told of an event, as soon as its turn comes.
+    /// Queues an event for the script at `path`.
     pub(super) fn push(&self, path: &str, record: Record) {
         if self.jobs.try_send(Job { path: path.to_string(), record }).is_err() {
             add(&self.counts.left_out);
         }
     }
 
-    /// Waits for what is being told, not for long.
+    /// Waits briefly for the pending notifications.
     pub(super) async fn end(self) {
         drop(self.jobs);
         let _ = tokio::time::timeout(END_TIME, self.task).await;
@@ -91,19 +92,19 @@ fn add(count: &Cell<u64>) {
     count.set(count.get().saturating_add(1));
 }
 
-/// Makes the calls.
+/// The task that runs the script.
 struct Caller {
     news: mpsc::Sender<News>,
     starter: Rc<Starter>,
     counts: Rc<Counts>,
-    /// How many of those that were left out have been told of.
+    /// How many of the dropped events have been reported.
     untold: Cell<u64>,
 }
 
 impl Caller {
     async fn work(self, mut waiting: mpsc::Receiver<Job>) {
         let mut limit = Limit { left: BURST, refilled: clock::now() };
-        // The newest of those that came too soon.
+        // The newest event that the rate limit has held back.
         let mut held: Option<Job> = None;
         loop {
             let due = held.is_some().then(|| limit.refilled + INTERVAL);
@@ -124,7 +125,7 @@ impl Caller {
                 self.call(job).await;
             }
         }
-        // Nothing comes after it that could be too much.
+        // The rate limit no longer matters, because nothing follows.
         if let Some(job) = held {
             self.call(job).await;
         }
@@ -144,7 +145,7 @@ impl Caller {
         let _ = self.news.send(News::Event(job.record.resource, event)).await;
     }
 
-    /// Calls the script; how that ended, and what it said on standard error.
+    /// Runs the script. Returns its outcome and its standard error output.
     async fn run(&self, job: &Job, text: &[u8]) -> (Outcome, Vec<String>) {
         let Job { path, record } = job;
         let mut command = Command::new(path);
@@ -163,7 +164,7 @@ impl Caller {
         };
         let input = child.stdin.take();
         let talk = async {
-            // A script that does not want to know has heard of it nevertheless.
+            // A script that does not read its input still counts as notified.
             let _ = async { input?.write_all(text).await.ok() }.await;
             std::future::pending::<()>().await
         };
@@ -172,7 +173,7 @@ impl Caller {
     }
 }
 
-/// How many calls may be made now.
+/// A token bucket that limits the rate of runs.
 struct Limit {
     left: u32,
     refilled: Instant,
@@ -259,7 +260,7 @@ mod tests {
             }
             until(|| notifier.counts.left_out.get() == 29).await;
             assert_eq!(notifier.counts.done.get(), 20);
-            // The last one, which is held back, is told at the end of the daemon.
+            // The last event was held back, and is delivered when the daemon exits.
             notifier.end().await;
         });
         let text = fs::read_to_string(directory.path().join("json")).unwrap();

@@ -1,5 +1,5 @@
-//! Protocol 0, with nodes of hastmon 0.3: a primary's connections to its secondaries, a secondary's from its primary, a watchdog's polls and complaints.
-//! Without the lease; where protocol 0 goes one day, this file does.
+//! Protocol 0, for nodes of hastmon 0.3: a primary's connections to its secondaries, a secondary's from its primary,
+//! and a witness's polls and complaints. There is no lease. This file can be removed together with protocol 0.
 
 use std::cell::Cell;
 use std::collections::HashMap;
@@ -28,9 +28,11 @@ use crate::outbox::{Refused, Unsent, outbox};
 use crate::session::SessionError;
 use crate::ways::Kept;
 
-/// Messages that may wait for a peer to read them: one for each heartbeat, and a peer that is so far behind is lost anyway.
+/// The maximum number of unsent messages to a peer. There is one per heartbeat, so a peer this far behind is lost
+/// anyway.
 const MAX_UNSENT: usize = 4;
-/// Complaints of a resource on their way at once: one for each remote, and a slow remote must not pile them up.
+/// The maximum number of complaints in flight per resource. There is one per remote, and a slow remote must not pile
+/// them up.
 const MAX_COMPLAINTS: usize = 64;
 
 /// The connections of all resources.
@@ -45,19 +47,19 @@ impl Originals {
         Self { news, of: HashMap::new() }
     }
 
-    /// Those of the resource of a worker.
+    /// The connections of a worker's resource.
     pub(super) fn of(&mut self, worker: WorkerId) -> &mut Sessions {
         let news = Teller { worker, news: self.news.clone() };
         self.of.entry(worker).or_insert_with(|| Sessions { news, open: HashMap::new(), complaints: Rc::default() })
     }
 
-    /// They end with the worker.
+    /// Closes the connections of a worker that has exited.
     pub(super) fn forget(&mut self, worker: WorkerId) {
         self.of.remove(&worker);
     }
 }
 
-/// Where the tasks of a resource tell their news.
+/// Sends the events of one resource's tasks to the main loop.
 #[derive(Clone, Debug)]
 struct Teller {
     worker: WorkerId,
@@ -73,7 +75,7 @@ impl Teller {
     }
 
     async fn tell(&self, input: OriginalInput) {
-        // The loop that hears the news ends only with the process.
+        // The main loop ends only with the process.
         let _ = self.news.send(News::Input(Input::Original(self.worker, input))).await;
     }
 }
@@ -83,12 +85,12 @@ impl Teller {
 pub(super) struct Sessions {
     news: Teller,
     open: HashMap<SessionId, Kept>,
-    /// A copy of it goes with each complaint.
+    /// Each complaint in flight holds a clone of this counter.
     complaints: Rc<()>,
 }
 
 impl Sessions {
-    /// Does what is wanted of originals.
+    /// Executes a legacy action.
     pub(super) fn carry_out(&mut self, links: &Links, resource: &Resource, action: OriginalAction) {
         let caller = |address| Caller {
             dialer: links.dialer(&resource.called),
@@ -120,7 +122,7 @@ impl Sessions {
         }
     }
 
-    /// Serves a primary on the two connections that it has made; `None`: one of them is gone.
+    /// Serves a primary on the two connections that it has opened. `both` is `None` if one of them is gone.
     pub(super) fn serve(&mut self, link: SessionId, from: String, both: Option<[TcpStream; 2]>, resuid: u64) {
         self.keep(link, async move |unsent, news| {
             let Some(both) = both else {
@@ -150,7 +152,7 @@ impl Sessions {
         });
     }
 
-    /// Starts the task of a connection, and tells how it ends.
+    /// Starts the task of a connection, and reports its result.
     fn keep(&mut self, link: SessionId, work: impl AsyncFnOnce(Unsent<List>, &Teller) -> OriginalInput + 'static) {
         let ((outbox, unsent), news) = (outbox(MAX_UNSENT), self.news.clone());
         let task = tokio::task::spawn_local(async move { news.tell(work(unsent, &news).await).await });
@@ -165,7 +167,7 @@ impl Sessions {
         }
     }
 
-    /// Complains to a remote, which does not answer.
+    /// Sends a complaint to a remote. There is no reply.
     fn complain(&self, caller: Caller) {
         if Rc::strong_count(&self.complaints) > MAX_COMPLAINTS {
             return;
@@ -180,7 +182,8 @@ impl Sessions {
     }
 }
 
-/// Connections to a secondary of which the worker has copies (`guardian/originals.rs`), so that closing does not end them.
+/// Connections to a secondary of which the worker has copies (`worker/legacy.rs`), so that closing alone does not end
+/// them.
 struct Lent<'a> {
     both: [TcpStream; 2],
     news: &'a Teller,
@@ -204,11 +207,11 @@ struct Caller {
     timeout: Duration,
 }
 
-/// What a handshake comes to.
+/// The result of a handshake.
 enum Shaken {
-    /// The primary asks on the first connection and is answered on the second.
+    /// The primary sends on the first connection and receives replies on the second.
     Connected(TcpStream, TcpStream),
-    /// It takes the connection and does not answer in time.
+    /// The remote accepted the connection but did not reply in time.
     Silent(NetError),
     Refused {
         message: String,
@@ -221,14 +224,14 @@ impl Caller {
         ask(&self.dialer, &self.address, self.key.as_ref(), &request).await
     }
 
-    /// All that `timeout` promises to bound, from the look-up of the name to the last answer.
+    /// Applies `timeout` to all of `work`, from the name lookup to the last reply.
     async fn in_time<T>(&self, work: impl Future<Output = Result<T, NetError>>) -> Result<T, NetError> {
         tokio::time::timeout(self.timeout, work)
             .await
             .unwrap_or_else(|_| Err(self.dialer.late(&self.address, self.timeout)))
     }
 
-    /// Both steps, on two connections. The key that this has is not needed after that, and wiped.
+    /// Performs both handshake steps, on two connections. The key is no longer needed afterwards, and is wiped.
     async fn shake_hands(self, priority: i32) -> Result<Shaken, NetError> {
         let connected = Cell::new(false);
         let shaken = self.in_time(async {
@@ -241,7 +244,7 @@ impl Caller {
                 other => return Err(unexpected(&other)),
             };
             let mut answers = self.ask(Request::HandshakeToken { resource, token, resuid: 0 }).await?;
-            // Success is told on the first connection, a refusal on the second.
+            // Success is reported on the first connection, and a refusal on the second.
             let answer = tokio::select! {
                 answer = receive_answer(&mut asks) => answer?,
                 answer = receive_answer(&mut answers) => answer?,
@@ -323,7 +326,7 @@ async fn hold(
                 Ok(other) => Err(unexpected(&other)),
                 Err(error) => Err(error),
             },
-            // Nothing is due here: this only notices at once that the other side has closed it.
+            // No message is expected here. This only detects at once that the peer has closed the connection.
             said = listener.next(asks) => Err(said.map_or_else(|error| error, |_| NetError::OutOfTurn("a message"))),
         };
         if let Err(error) = step {

@@ -1,5 +1,6 @@
-//! When this daemon owes the forker its next sign of life. The forker kills a daemon that is [`LONGEST_SILENCE`] late with it, so the moment is the
-//! last one at which another daemon could still renew the leases, or answer before this host is turned off. Sends nothing itself.
+//! Computes when the daemon's next keepalive to the fork server is due. The fork server kills a daemon whose keepalive
+//! is [`LONGEST_SILENCE`] late. The deadline is therefore the last moment at which a new daemon could still renew the
+//! leases, or reply before this host is fenced.
 
 use std::time::Duration;
 
@@ -7,37 +8,39 @@ use hastmon_core::time::Instant;
 
 use crate::forker::LONGEST_SILENCE;
 
-/// The next daemon gets this time to start and to renew a lease,
+/// The time that a new daemon gets to start and renew a lease.
 const TO_RENEW: Duration = Duration::from_millis(500);
-/// and at least this. For a lease with less, no daemon is killed sooner.
+/// The least time that a new daemon needs to renew a lease. A lease with less left does not shorten the deadline.
 const LEAST_TO_RENEW: Duration = Duration::from_millis(100);
-/// Signs are no closer than this, however many leases are renewed.
+/// The minimum interval between keepalives, however many leases are renewed.
 const SPACING: Duration = Duration::from_millis(100);
 
-/// Where nothing is saved by haste a daemon is killed after one to two times this silence: others need its votes, and standbys their takeovers.
+/// With no lease at risk, a daemon is killed after one to two times this silence. Peers still need its votes, and
+/// standbys their takeovers.
 const UNHURRIED: Duration = Duration::from_secs(10);
-/// The forker hears of a renewal within this part of the lease: each sign takes a look at all of them.
+/// The fork server learns of a renewal within the lease time divided by this value. Each keepalive scans all leases.
 const RENEWAL_PARTS: u32 = 6;
 
 #[derive(Debug, Default)]
 pub(super) struct Pulse {
     last: Instant,
-    /// When the next sign is given.
+    /// When the next keepalive is sent.
     pub(super) due: Instant,
 }
 
 impl Pulse {
-    /// A permit has changed, or the forker has missed the last sign.
+    /// Sends the next keepalive soon, because a permit has changed or the last keepalive was missed.
     pub(super) fn hasten(&mut self) {
         self.due = self.last + SPACING;
     }
 
-    /// A permit lasts until then now.
+    /// Records that a permit was extended to `until`.
     pub(super) fn note_renewal(&mut self, until: Instant) {
         self.due = self.due.min(self.last + SPACING.max(until.since(self.last) / RENEWAL_PARTS));
     }
 
-    /// A sign is given now: when the next one is owed. `ends`: when something is lost without a daemon.
+    /// Records a keepalive at `now`, and returns the deadline for the next one. `ends` are the times at which something
+    /// is lost without a daemon.
     pub(super) fn beat(&mut self, now: Instant, ends: impl Iterator<Item = Instant>) -> Instant {
         let soonest = now + SPACING;
         let saved = ends.filter(|end| *end >= soonest + LONGEST_SILENCE + LEAST_TO_RENEW);

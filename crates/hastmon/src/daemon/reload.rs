@@ -1,5 +1,5 @@
-//! Reads the configuration again, off the loop, because its file may be on a file system that hangs. Refuses one that cannot work on this host; what
-//! follows from one that can, the core decides.
+//! Reloads the configuration outside the main loop, because its file system may hang. Rejects a configuration that
+//! cannot work on this host. The core decides how to apply one that can.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -19,7 +19,7 @@ use crate::os::realtime::Starter;
 use crate::os::thread;
 use crate::script::file::why_it_cannot_start;
 
-/// Why the daemon goes on with the configuration that it has.
+/// Why a reload failed, so that the daemon keeps its current configuration.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum ReloadError {
     #[error(transparent)]
@@ -28,12 +28,12 @@ pub(super) enum ReloadError {
     Socket(#[from] SocketError),
     #[error("Cannot read the configuration in a thread of its own: {0}")]
     System(#[from] io::Error),
-    /// With them nothing would run here any more.
+    /// Faults with which the new configuration would not work on this node.
     #[error("{}", .0.join("; "))]
     Parts(Vec<String>),
 }
 
-/// The configuration, with the sockets that it asks for beside those in use.
+/// Loads the configuration, and opens the sockets that it needs in addition to those in use.
 pub(super) fn read(
     daemon: &Daemon,
     source: Source,
@@ -66,7 +66,7 @@ pub(super) fn read(
     }
 }
 
-/// This node would be cut off from the others. Looks their names up, and waits for that.
+/// Why the new listen address would cut this node off from its peers. Blocks while it resolves their names.
 fn fault_of_new_listen(config: &Config, ip: IpAddr) -> Option<String> {
     let why = why_nobody_reaches(&config.listen, ip)?;
     let remotes = config.resources.iter().flat_map(|resource| &resource.remotes);
@@ -75,7 +75,8 @@ fn fault_of_new_listen(config: &Config, ip: IpAddr) -> Option<String> {
     found.any(|at| !at.ip().to_canonical().is_loopback()).then_some(why)
 }
 
-/// The old script would stop the resource, and this one could not start it. `needed`: what each resource has now that runs here or stands by.
+/// Why a changed script could not start the resource after the old one has stopped it. `needed` holds the current
+/// programs of the primaries and secondaries here.
 fn fault_of_new_script(new: &Resource, needed: &BTreeMap<String, Program>) -> Option<String> {
     let Program::Script(path) = &new.exec else { return None };
     let file = Path::new(path);
@@ -85,7 +86,8 @@ fn fault_of_new_script(new: &Resource, needed: &BTreeMap<String, Program>) -> Op
     Some(format!("{}: exec {path}: {}", new.name, why_it_cannot_start(file)?))
 }
 
-/// Nobody would notice until a host has to be turned off. `fences`: of the same resources.
+/// Why a changed fence script cannot be run, which would otherwise go unnoticed until it is needed. `fences` holds the
+/// current scripts of the primaries and secondaries here.
 fn fault_of_new_fence(new: &Resource, fences: &BTreeMap<String, Option<String>>) -> Option<String> {
     let is_needed = *fences.get(&new.name)? != new.fence && new.role_on_start != Role::Watchdog;
     let path = new.fence.as_ref().filter(|path| is_needed && Path::new(path).is_absolute())?;

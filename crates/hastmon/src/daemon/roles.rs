@@ -1,5 +1,5 @@
-//! The note of the roles that a daemon leaves to the next one ([`hastmon_core::roles`]), beside the pidfile. It is kept up to date, because a daemon may
-//! die at any moment, and is removed by one that is stopped.
+//! The state file beside the pidfile in which a daemon leaves its roles for the next one ([`hastmon_core::roles`]). It
+//! is kept current because the daemon may die at any moment, and is removed when the daemon is stopped.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -11,14 +11,14 @@ use crate::file_name::beside;
 use crate::note;
 use crate::os::clock;
 
-/// A daemon that starts later than this after the note was written is no restart: the unit gives one 90 s to start.
+/// A file older than this is ignored, because the start is then not a restart. The systemd unit allows 90 s to start.
 const LONGEST_RESTART: Duration = Duration::from_secs(90);
-/// So it is written again after this time.
+/// The interval at which the file is rewritten to keep it fresh.
 const RENEW_EVERY: Duration = Duration::from_secs(10);
-/// A change is noted after this time for each resource, with all others until then: each note has all of them.
+/// The delay per resource before a change is written. Changes are batched because each write contains all roles.
 const GATHER_EACH: Duration = Duration::from_micros(100);
 
-/// When a change is noted that happens now, among so many resources.
+/// When to write a change that happens now, given the number of resources.
 pub(super) fn due(resources: usize) -> Instant {
     clock::now() + GATHER_EACH * u32::try_from(resources).unwrap_or_default()
 }
@@ -28,22 +28,23 @@ pub(super) struct Note {
     path: PathBuf,
     /// What was written last, and when.
     written: Option<(Roles, Instant)>,
-    /// That it cannot be written has been told.
+    /// The write failure has been logged.
     is_failing: bool,
 }
 
 impl Note {
-    /// With the roles that the daemon before has just had.
+    /// Opens the file, and returns the roles that the previous daemon has just left in it.
     pub(super) fn inherit(pidfile: &Path) -> (Self, Roles) {
         let path = beside(pidfile, "roles");
-        // The clock counts from the boot, and not every host empties that place then.
+        // Ignore a file from before the boot, because not every host clears this directory. The clock counts from the
+        // boot.
         let longest = LONGEST_RESTART.min(clock::now().since(Instant::default()));
         let left = note::read(&path).filter(|(_, age)| *age < longest);
         let roles = left.and_then(|(text, _)| Roles::from_text(&text)).unwrap_or_default();
         (Self { path, written: None, is_failing: false }, roles)
     }
 
-    /// Writes it, if that is due.
+    /// Writes the file if the roles have changed or a refresh is due.
     pub(super) fn keep(&mut self, roles: Roles) {
         let now = clock::now();
         if self.written.as_ref().is_some_and(|(written, at)| *written == roles && now.since(*at) < RENEW_EVERY) {
@@ -57,7 +58,7 @@ impl Note {
         (self.written, self.is_failing) = (Some((roles, now)), failure.is_some());
     }
 
-    /// The daemon has been stopped.
+    /// Removes the file after the daemon has been stopped.
     pub(super) fn remove(self) {
         note::remove(&self.path);
     }

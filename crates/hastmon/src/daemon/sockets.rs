@@ -1,4 +1,4 @@
-//! The sockets that the daemon is called on, opened at its start and beside those in use when they move. Opens; decides nothing.
+//! Opens the daemon's listening sockets, at startup and, when their addresses change, beside those in use.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs as _, UdpSocket};
@@ -14,21 +14,21 @@ use super::control_socket::{ControlError, ControlSocket};
 use crate::net::{is_of, limit_segments};
 use crate::os::{sysexits, thread};
 
-/// Connections that the kernel keeps until they are accepted: as many as it does for anybody by default.
+/// The listen backlog, the same as the usual default.
 pub(super) const BACKLOG: u32 = 1024;
-/// A name service that works has answered after this time.
+/// A working name service replies within this time.
 const LOOK_UP_TIME: Duration = Duration::from_millis(100);
 
-/// Where the daemon can be reached.
+/// The daemon's listening sockets.
 #[derive(Clone, Debug)]
 pub(super) struct Sockets {
     pub(super) network: Rc<TcpListener>,
     pub(super) control: Rc<ControlSocket>,
-    /// Where metrics are to be had.
+    /// The socket for metrics, if any.
     pub(super) metrics: Option<Rc<TcpListener>>,
 }
 
-/// Why one of them cannot be had.
+/// Why a socket cannot be opened.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum SocketError {
     #[error(transparent)]
@@ -40,7 +40,7 @@ pub(super) enum SocketError {
 }
 
 impl SocketError {
-    /// What the daemon exits with.
+    /// The daemon's exit code for this error.
     pub(super) const fn exit_code(&self) -> u8 {
         match self {
             Self::Control(error) => error.exit_code(),
@@ -49,10 +49,10 @@ impl SocketError {
     }
 }
 
-/// The addresses that a configuration asks to listen on: the first that can be had is meant. Looks its name up, and waits for that.
+/// The candidate addresses for `listen`; the first that can be bound is used. Blocks while it resolves a name.
 ///
 /// # Errors
-/// The name has no address of the family that is asked for.
+/// Fails if the name has no address of the requested family.
 pub(super) fn listen_addresses(listen: &Address) -> Result<Vec<SocketAddr>, SocketError> {
     let found = match &listen.host {
         // A host may have no IPv6 at all.
@@ -70,7 +70,8 @@ pub(super) fn listen_addresses(listen: &Address) -> Result<Vec<SocketAddr>, Sock
     found.map_err(|source| SocketError::Listen { address: listen.to_string(), source })
 }
 
-/// The same at the start, while leases run out: unless the name service answers at once, what it has said last counts, if this host still has that address.
+/// Like `listen_addresses`, but for startup, while leases run out. Unless the name service replies at once, the cached
+/// address is used if this host still has it.
 pub(super) async fn listen_addresses_soon(listen: &Address, names: &Names) -> Result<Vec<SocketAddr>, SocketError> {
     let Host::Name(name) = &listen.host else { return listen_addresses(listen) };
     let is_here = |ip: &&IpAddr| is_of(listen.family, ip) && UdpSocket::bind((**ip, 0)).is_ok();
@@ -83,10 +84,10 @@ pub(super) async fn listen_addresses_soon(listen: &Address, names: &Names) -> Re
 }
 
 impl Sockets {
-    /// The sockets that a configuration asks for: those in use where nothing changes, new ones beside them where something does.
+    /// Opens the sockets for a configuration. Unchanged sockets in use are reused.
     ///
     /// # Errors
-    /// One of them cannot be had; those in use are as they were.
+    /// Fails if the control or network socket cannot be opened. The sockets in use are not affected.
     pub(super) fn open(config: &Config, listen: &[SocketAddr], in_use: Option<&Self>) -> Result<Self, SocketError> {
         let control = match in_use {
             Some(in_use) if in_use.control.is_at(&config.control) => Rc::clone(&in_use.control),
@@ -98,25 +99,25 @@ impl Sockets {
         Ok(Self { network, control, metrics })
     }
 
-    /// The same with another control socket, when the file of this one is gone.
+    /// Returns these sockets with a new control socket if the file of the current one is gone.
     ///
     /// # Errors
-    /// It cannot be had; those in use are as they were.
+    /// Fails if the control socket cannot be created. The sockets in use are not affected.
     pub(super) fn again_if_hidden(self) -> Result<Option<Self>, ControlError> {
         let control = self.control.again_if_hidden()?;
         Ok(control.map(|control| Self { control: Rc::new(control), ..self }))
     }
 
-    /// The address that outgoing connections leave from, when the daemon listens on a specific one.
+    /// The source address of outgoing connections, if the daemon listens on a specific address.
     pub(super) fn source(&self) -> Option<IpAddr> {
         let ip = self.network.local_addr().ok()?.ip();
         (!ip.is_unspecified()).then_some(ip)
     }
 }
 
-/// Without the metrics everything else goes on: a port that another program has must not keep a resource from running.
+/// Opens the metrics socket. A failure is only logged, because a port in use must not keep a resource from running.
 fn open_metrics(address: &Address, in_use: Option<&Sockets>) -> Option<Rc<TcpListener>> {
-    // The configuration takes no name here.
+    // The configuration allows no host name here.
     let Host::Ip(ip) = address.host else { return None };
     let wanted = [SocketAddr::new(ip, address.port)];
     bind_first(&wanted, in_use.and_then(|in_use| in_use.metrics.as_ref()))
@@ -134,7 +135,7 @@ fn bind_first(addresses: &[SocketAddr], in_use: Option<&Rc<TcpListener>>) -> io:
         }
         match bind(*wanted, in_use) {
             Ok(listener) => return Ok(Rc::new(listener)),
-            // The next one is for a host that lacks this family.
+            // Do not fall back: the next address is only for hosts that lack this address family.
             Err(error) if wanted.ip().is_unspecified() && error.kind() == io::ErrorKind::AddrInUse => {
                 return Err(error);
             }
@@ -144,13 +145,13 @@ fn bind_first(addresses: &[SocketAddr], in_use: Option<&Rc<TcpListener>>) -> io:
     Err(last)
 }
 
-/// The port may be that of the socket in use, with one of the two on all addresses. The kernel allows that while both agree to share it;
-/// afterwards nobody else shall be able to join them.
+/// Binds a listener. Its port may be that of the socket in use, with one of the two on all addresses. The kernel allows
+/// that while both have `SO_REUSEPORT`, which is cleared afterwards so that no other process can join.
 fn bind(address: SocketAddr, in_use: Option<&Rc<TcpListener>>) -> io::Result<TcpListener> {
     let share = |yes: bool| in_use.map_or(Ok(()), |in_use| set_socket_reuseport(in_use, yes));
     let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
     if address.is_ipv6() {
-        // Or FreeBSD would not hear IPv4 at [::], and Linux, depending on a sysctl.
+        // Otherwise FreeBSD, and Linux depending on a sysctl, would not accept IPv4 on `[::]`.
         set_ipv6_v6only(&socket, false)?;
     }
     limit_segments(&socket);

@@ -1,5 +1,4 @@
-//! When workers begin, of those that may: never so many at once that those which run, and have a lease to renew, come too late. Decides nothing about a
-//! resource.
+//! Limits how many workers start at once, so that running workers still renew their leases in time.
 
 use std::io;
 use std::num::NonZero;
@@ -12,25 +11,25 @@ use tokio::sync::{AcquireError, Notify, OwnedSemaphorePermit, Semaphore};
 use crate::os::clock;
 use crate::os::load::Load;
 
-/// Urgent workers that begin at once, at most, and so many others: on a machine with fewer processors, one for each of them. More would only take
-/// them from each other.
+/// The maximum number of urgent workers that start at once, and likewise of other workers. A host with fewer CPUs
+/// allows one per CPU.
 const MAX_AT_ONCE: usize = 8;
-/// And at least: one that hangs shall not hold up all others.
+/// The lower bound of that limit, so that one hanging worker does not block all others.
 const MIN_AT_ONCE: usize = 2;
-/// A worker that has said nothing after this time holds up no others.
+/// A starting worker that has sent nothing after this time no longer blocks others.
 pub(super) const START_TIME: Duration = Duration::from_secs(1);
-/// On a machine that is busy a worker that nobody waits for begins after this time all the same: at most ten in a second for each processor.
+/// The delay of a non-urgent start on a busy host. This allows at most ten per second and CPU.
 const MAX_WAIT: Duration = Duration::from_millis(100);
 
 #[derive(Debug)]
 pub(super) struct Starts {
-    /// What is to run here, or must be stopped, does not wait behind all that stands by.
+    /// Slots for workers that must run or stop a resource, so that they do not wait behind standbys.
     urgent: Arc<Semaphore>,
     others: Arc<Semaphore>,
     load: Load,
 }
 
-/// The start of one worker.
+/// The slot of one starting worker.
 #[derive(Debug)]
 pub(super) struct Turn {
     place: OwnedSemaphorePermit,
@@ -44,7 +43,7 @@ impl Starts {
         Self { urgent: places(), others: places(), load: Load::default() }
     }
 
-    /// Waits until the next worker may begin, which may become urgent meanwhile.
+    /// Waits until the next worker may start. `urgent` may signal meanwhile that it has become urgent.
     pub(super) async fn turn(&self, urgent: &Notify) -> io::Result<Turn> {
         let place = tokio::select! {
             biased;
@@ -56,7 +55,7 @@ impl Starts {
 
     async fn place_behind_others(&self) -> Result<OwnedSemaphorePermit, AcquireError> {
         let place = Arc::clone(&self.others).acquire_owned().await?;
-        // One alone need not wait.
+        // No delay is needed while other slots are free.
         if self.others.available_permits() == 0 && self.load.is_busy() {
             tokio::time::sleep(MAX_WAIT).await;
         }
@@ -65,8 +64,8 @@ impl Starts {
 }
 
 impl Turn {
-    /// The worker has said something, or will not. Its place stays empty for as long as that took: that leaves half of the processors to those that
-    /// run, and on a busy machine, where a start takes long, more.
+    /// Ends the start once the worker has reported or timed out. The slot stays empty for as long again, which leaves
+    /// at least half of the CPUs to running workers.
     pub(super) fn end(self) {
         let rest = clock::now().since(self.began).min(START_TIME);
         tokio::task::spawn_local(async move {

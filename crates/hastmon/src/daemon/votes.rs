@@ -1,4 +1,5 @@
-//! The votes of this node on disk: found at the start of a resource, written before they leave the node. Off the loop; decides nothing.
+//! Reads and writes this node's vote records outside the main loop. A record is read when its resource starts, and
+//! written before the vote is sent.
 
 use std::io;
 use std::sync::Arc;
@@ -13,22 +14,23 @@ use crate::os::thread;
 use crate::store::writer::{Job, What, Writer, Written};
 use crate::store::{Store, StoreError};
 
-/// Threads that look for records. More of them read no faster, and a disk that hangs holds so many at most.
+/// The maximum number of threads that read records. More are no faster, and a hanging disk blocks at most this many.
 const LOOKS_AT_ONCE: usize = 8;
 
-/// So often is looked whether there is room for votes: a disk does not fill within moments, and somebody should know before the next failover.
+/// The interval for checking that votes can be written. Disks fill slowly, but the operator should know before the next
+/// failover.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
-/// A disk that takes longer to say so would keep everybody from a vote.
+/// The timeout of that check. A disk this slow would block every vote.
 const LONGEST_LOOK: Duration = Duration::from_secs(10);
 
-/// The store, and the way to its threads.
+/// The store, and the handles to its threads.
 #[derive(Debug)]
 pub(super) struct Votes {
     news: mpsc::Sender<News>,
     store: Arc<Store>,
     writer: Writer,
     looks: Arc<Semaphore>,
-    /// The records that this turn of the loop asks for.
+    /// The records requested in the current loop step.
     wanted: Vec<String>,
 }
 
@@ -41,12 +43,13 @@ impl Votes {
         Ok(Self { news, store, writer, looks: Arc::new(Semaphore::new(LOOKS_AT_ONCE)), wanted: Vec::new() })
     }
 
-    /// The record of a resource is to be looked for.
+    /// Queues reading the record of a resource.
     pub(super) fn find(&mut self, resource: String) {
         self.wanted.push(resource);
     }
 
-    /// Looks for them. A thread for each of a thousand would take longer than the reading, while the leases of others wait for the votes.
+    /// Reads the queued records in batches. A thread for each of a thousand would take longer than the reading, while
+    /// peers' leases wait for the votes.
     pub(super) fn look(&mut self) {
         let wanted = std::mem::take(&mut self.wanted);
         for some in wanted.chunks(wanted.len().div_ceil(LOOKS_AT_ONCE).max(1)) {
@@ -64,7 +67,7 @@ impl Votes {
         }
     }
 
-    /// Writes something. What is not even taken comes back at once.
+    /// Queues a write. If the writer is full, the failure is reported at once.
     pub(super) fn write(&self, id: u64, resource: String, what: What) {
         if let Some(job) = self.writer.write(Job { id, resource, what }) {
             let news = self.news.clone();
@@ -80,12 +83,13 @@ fn read(store: &Store, resource: &str) -> Result<Option<Record>, NotFound> {
     })
 }
 
-/// Looks again and again whether a vote could be written: a node whose disk is full would find out when its vote is needed. Tells what has changed.
+/// Periodically checks whether a vote could be written, and reports changes. A full disk would otherwise be noticed
+/// only when the vote is needed.
 async fn watch_room(store: Arc<Store>, news: mpsc::Sender<News>) {
     let (mut told, looks) = (Ok(()), Arc::new(()));
     loop {
         tokio::time::sleep(LOOK_EVERY).await;
-        // One that hangs is not followed by others.
+        // Do not start another check while one hangs.
         if Arc::strong_count(&looks) > 1 {
             continue;
         }
@@ -110,7 +114,7 @@ async fn watch_room(store: Arc<Store>, news: mpsc::Sender<News>) {
     }
 }
 
-/// Tells the loop of what has been written.
+/// Forwards the write results to the main loop.
 async fn tell(mut written: mpsc::Receiver<Written>, news: mpsc::Sender<News>) {
     while let Some(written) = written.recv().await {
         let _ = news.send(News::Input(input(written))).await;

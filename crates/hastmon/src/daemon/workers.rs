@@ -1,4 +1,5 @@
-//! The workers: found or started, spoken to, and heard to their end by a task for each. Decides nothing.
+//! Manages the worker processes: finds or starts them, sends them requests, and runs one task per worker that receives
+//! its messages until it exits.
 
 mod life;
 mod line;
@@ -40,7 +41,7 @@ pub(super) struct Workers {
     news: mpsc::Sender<News>,
     running: HashMap<WorkerId, Handle>,
     starts: Rc<Starts>,
-    /// Those of the daemon before that wait to be adopted, by resource.
+    /// The previous daemon's workers that wait to be adopted, by resource.
     waiting: BTreeMap<String, Met>,
     pulse: Pulse,
     is_stopping: bool,
@@ -48,9 +49,9 @@ pub(super) struct Workers {
     manner: Manner,
     pidfile: PathBuf,
     forks: Rc<Forks>,
-    /// The locks of workers of the daemon before that had something running, until the next worker is started.
+    /// The locks of the previous daemon's workers that had something running, until the next worker is started.
     in_hand: BTreeSet<PathBuf>,
-    /// This process was started with `realtime on`; each worker begins with that itself.
+    /// This process was started with `realtime on`. Each worker sets that priority itself.
     pub(super) realtime: bool,
 }
 
@@ -58,11 +59,11 @@ pub(super) struct Workers {
 struct Handle {
     lock: PathBuf,
     line: Rc<Line>,
-    /// Holds the deadline of a primary.
+    /// The timer that holds a primary's deadline.
     timer: Option<OwnedFd>,
-    /// The end of its permit.
+    /// The end of the worker's permit.
     until: Option<Instant>,
-    /// It would wait for the next daemon.
+    /// The worker would wait for the next daemon if this one died.
     waits: bool,
 }
 
@@ -71,13 +72,13 @@ impl Handle {
         self.until = brief.permit.map(|permit| permit.until);
         let Some(will) = &brief.will else { return };
         self.waits = will.waits.is_some();
-        // Whoever comes after it waits for its end.
+        // Its successor is waiting for this worker to exit.
         if will.is_ending {
             self.line.hurry.notify_one();
         }
     }
 
-    /// When its resource is stopped unless this daemon or the next one renews the lease.
+    /// When the resource is stopped unless this daemon or the next one renews the lease.
     fn at_stake(&self) -> Option<Instant> {
         self.until.filter(|until| self.waits && *until != FOR_EVER)
     }
@@ -107,12 +108,12 @@ impl Workers {
         }
     }
 
-    /// Has the process started that starts this daemon again, where no worker has needed it, or it has died.
+    /// Starts the fork server, which restarts this daemon, if no worker has needed it yet or it has died.
     pub(super) fn keep_forker(&self) {
         Rc::clone(&self.forks).keep();
     }
 
-    /// The daemon ends in order.
+    /// Announces the daemon's orderly exit.
     pub(super) async fn say_farewell(&self) {
         if !self.is_stopping {
             self.running.values().for_each(|handle| handle.line.tell(ToWorker::Leaving, None));
@@ -125,7 +126,7 @@ impl Workers {
         self.forks.is_followed.then_some(self.pulse.due)
     }
 
-    /// Tells the forker that the loop turns, if that is due. No other daemon is to follow one that `is_stopping`.
+    /// Sends a keepalive to the fork server if one is due. A daemon that `is_stopping` must not be restarted.
     pub(super) fn show_life(&mut self, daemon: &Daemon, is_stopping: bool) {
         if std::mem::replace(&mut self.is_stopping, is_stopping) != is_stopping {
             self.pulse.hasten();
@@ -140,18 +141,19 @@ impl Workers {
         }
     }
 
-    /// When the first permit ends that the next daemon could renew.
+    /// The earliest end of a permit that the next daemon could renew.
     pub(super) fn first_at_stake(&self) -> Option<Instant> {
         self.running.values().filter_map(Handle::at_stake).min()
     }
 
-    /// Where workers are heard by what feeds the hardware watchdog, if there is one. Another one has to be told everything.
+    /// Sends the watchdog feeder's socket, if any, to all workers. They must send their state again to a new feeder.
     pub(super) fn set_feeder(&mut self, feeder: Option<PathBuf>) {
         self.feeder.clone_from(&feeder);
         self.running.values().for_each(|handle| handle.line.tell(ToWorker::Feeder(feeder.clone()), None));
     }
 
-    /// Has workers make their locks again: those whose file is gone, or all of them, when others are gone, which was told.
+    /// Asks workers to recreate their locks: those whose file is gone, or all of them if other files are gone, which
+    /// has been logged.
     pub(super) fn renew_locks(&self, others_are_gone: bool) {
         let is_gone = |handle: &Handle| std::fs::symlink_metadata(&handle.lock).is_err();
         for handle in self.running.values().filter(|handle| others_are_gone || is_gone(handle)) {
@@ -159,14 +161,15 @@ impl Workers {
         }
     }
 
-    /// Has the worker of a resource look, though what it watches is quiet.
+    /// Asks the worker of a resource to check it, even though its monitor reports no change.
     pub(super) fn look_again(&self, resource: &str) {
         for handle in self.running.values().filter(|handle| handle.line.resource == resource) {
             handle.line.tell(ToWorker::LookAgain, None);
         }
     }
 
-    /// What the workers of the daemon before this one have left. One whose resource has left the file may not be adopted, so its note counts too.
+    /// Finds the previous daemon's workers and what they left running. A worker whose resource is no longer configured
+    /// cannot be adopted, so its state file counts too.
     pub(super) async fn find(&mut self, config: &Config, peers: PeerProtocol, found: &mut Found) {
         let has_leases = peers == PeerProtocol::Lease;
         let mut locks = locks_beside(&self.pidfile);
@@ -192,13 +195,14 @@ impl Workers {
         }
     }
 
-    /// Has those that were found and not adopted stop what they run: it may be started under another name in a moment.
+    /// Makes the workers that were found but not adopted stop their resources, which may soon start under another name.
     pub(super) fn dismiss_unadopted(&mut self) {
         std::mem::take(&mut self.waiting).into_values().for_each(Met::dismiss);
     }
 
-    /// Says what the daemon before this one may have left running where nobody will look. A worker that ends in order removes its lock;
-    /// in other roles than init the next worker sees for itself, and a primary that waits is adopted. What is noted is stopped.
+    /// Logs resources that the previous daemon may have left running unsupervised, which is known from a remaining
+    /// lock. This affects only the role init: in other roles the next worker checks. A waiting primary is adopted, and
+    /// a recorded leftover is stopped.
     pub(super) fn tell_of_left_over(&self, config: &Config, found: &Found) {
         let is_seen_to = |name: &String| found.waiting.contains_key(name) || found.left.contains_key(name);
         let is_init = |resource: &&Resource| resource.role_on_start == Role::Init && !is_seen_to(&resource.name);
@@ -233,7 +237,7 @@ impl Workers {
         tokio::task::spawn_local(life.of_new(title, Rc::clone(&self.starts), Rc::clone(&self.forks)));
     }
 
-    /// Goes on with the worker that was found waiting.
+    /// Adopts the worker that was found waiting.
     pub(super) fn adopt(&mut self, id: WorkerId, resource: &str) {
         let (handle, life, timer) = self.prepare(id, resource, true);
         let Some(Met { channel, pid }) = self.waiting.remove(resource) else {
@@ -247,7 +251,7 @@ impl Workers {
         tokio::task::spawn_local(life.of_adopted(pid));
     }
 
-    /// What the loop keeps of a worker, what its task does, and the worker's end of the timer.
+    /// Creates the loop's handle for a worker, its task, and the worker's copy of the timer.
     fn prepare(&self, id: WorkerId, resource: &str, has_lease: bool) -> (Handle, Life, Option<OwnedFd>) {
         let (lock, line) = (lock_path(&self.pidfile, resource), Rc::new(Line::new(resource.to_owned())));
         let timer = has_lease.then(lease_timer::create).and_then(Result::ok);
@@ -269,7 +273,7 @@ impl Workers {
     pub(super) fn set_deadline(&mut self, id: WorkerId, until: Instant) {
         let Some(handle) = self.running.get_mut(&id) else { return };
         let is_written = handle.timer.as_ref().is_some_and(|timer| lease_timer::move_on(timer, until).is_ok());
-        // What feeds the hardware watchdog hears from the worker alone, which has to be awake for that.
+        // The watchdog feeder gets deadlines only from the worker, so the worker must be woken.
         if !is_written || self.feeder.is_some() {
             handle.line.tell(ToWorker::Deadline(until), None);
         }
@@ -277,7 +281,8 @@ impl Workers {
         self.pulse.note_renewal(until);
     }
 
-    /// Gives a worker copies of the connections to a secondary. For one that is stuck no descriptors pile up.
+    /// Gives a worker copies of the connections to a secondary. Skipped for a stuck worker, so that descriptors do not
+    /// pile up.
     pub(super) fn lend(&self, id: WorkerId, both: [OwnedFd; 2]) {
         if let Some(handle) = self.running.get(&id).filter(|handle| handle.line.is_clear()) {
             handle.line.tell(ToWorker::Secondary, both);
@@ -296,7 +301,7 @@ impl Workers {
         }
     }
 
-    /// A worker has ended.
+    /// Forgets a worker that has exited.
     pub(super) fn forget(&mut self, id: WorkerId) {
         self.running.remove(&id);
         self.pulse.hasten();

@@ -1,5 +1,5 @@
-//! What a worker does while no daemon is there, noted beside its lock: it passes that on to the daemon that adopts it, or the next worker
-//! does, so that it stands in the history. The log has it at once. Beside the pidfile it is noted in the same way how a daemon has ended.
+//! Saves a worker's events beside its lock while there is no daemon. The worker, or the next one, later sends them to a
+//! daemon for the history. The log gets them at once. The way a daemon ended is saved likewise beside the pidfile.
 
 use std::fs;
 use std::io::{self, Write as _};
@@ -16,13 +16,13 @@ use crate::os::clock;
 use crate::os::file::open_own;
 use crate::script::adopted;
 
-/// This holds several minutes of a `stop` that fails; the file is in memory, as a rule.
+/// The size limit of the file, enough for several minutes of a failing `stop`. The file is usually in memory.
 const MOST_BYTES: u64 = 64 << 10;
 
 /// A line of the file.
 #[derive(Serialize, Deserialize)]
 struct Noted {
-    /// By the time of day: the clock of the host begins anew when that does.
+    /// Wall-clock time, because the monotonic clock restarts at a boot.
     unix_ms: u64,
     event: Event,
 }
@@ -31,7 +31,7 @@ fn path_beside(lock: &Path) -> PathBuf {
     beside(lock, "alone")
 }
 
-/// Notes an event of this moment. To be called while the lock is held.
+/// Saves an event with the current time. Call it while the lock is held.
 pub(crate) fn note(lock: &Path, event: &Event) {
     note_at(lock, clock::now(), event);
 }
@@ -52,11 +52,11 @@ fn append(path: &Path, at: Instant, event: &Event) -> io::Result<()> {
     file.write_all(&line)
 }
 
-/// What this worker and earlier ones have noted, with the time of each; it is forgotten with that. To be called while the lock is held.
+/// Returns the saved events with their times, and removes them. Call it while the lock is held.
 pub(crate) fn take(lock: &Path) -> Vec<(Instant, Event)> {
     let path = path_beside(lock);
     let Ok(text) = fs::read(&path) else { return Vec::new() };
-    // One that stays would be told again.
+    // If the file stays, its events would be reported again.
     if fs::remove_file(&path).is_err() {
         return Vec::new();
     }

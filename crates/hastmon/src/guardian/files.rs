@@ -1,4 +1,5 @@
-//! What the next daemon and the next worker find this one by: its lock, and the notes and the socket beside it. Made again when somebody has removed them.
+//! The files by which the next daemon and the next worker find this worker: its lock, and the state files and socket
+//! beside it. They are recreated if removed.
 
 use std::io;
 use std::path::Path;
@@ -15,14 +16,15 @@ use crate::os::pidfile::Pidfile;
 /// The files of this worker.
 pub(super) struct Files {
     resource: String,
-    /// Open while there is no daemon.
+    /// The adoption socket, open while there is no daemon.
     door: Option<Door>,
-    /// `None`: nobody can find it.
+    /// The lock; `None` if this worker has none and so cannot be found.
     lock: Option<Pidfile>,
     notebook: Option<Rc<Notebook>>,
-    /// Whether it is noted that the resource may run, and with which limits; `None`: as the worker before has left it.
+    /// Whether the state file says that the resource may run, and with which timeouts; `None` if it is as the previous
+    /// worker left it.
     noted: Option<(bool, Limits)>,
-    /// The note has made room for the socket.
+    /// The state file was removed to free disk space for the socket.
     lacks_note: bool,
 }
 
@@ -31,12 +33,12 @@ impl Files {
         Self { resource, door: None, lock, notebook, noted: None, lacks_note: false }
     }
 
-    /// Where the lock is.
+    /// The path of the lock.
     pub(super) fn lock(&self) -> Option<&Path> {
         self.lock.as_ref().map(Pidfile::path)
     }
 
-    /// Notes that the resource may run, or that it does not. To be called before a script is.
+    /// Records whether the resource may be running. Call it before a script is started.
     #[inline(never)]
     pub(super) fn note(&mut self, guardian: &Guardian) {
         let Some(may_run) = guardian.leaves_something() else { return };
@@ -64,7 +66,8 @@ impl Files {
         self.door.as_ref()
     }
 
-    /// Lets the next daemon find this worker. On a full disk the socket takes the room of the note, while it tells the same of what runs.
+    /// Lets the next daemon find this worker. On a full disk the socket replaces the state file, as long as the worker
+    /// itself reports what runs.
     #[inline(never)]
     pub(super) fn open_door(&mut self, guardian: &Guardian) -> io::Result<()> {
         let waits = guardian.waiting().is_some();
@@ -84,7 +87,7 @@ impl Files {
         Ok(())
     }
 
-    /// Its room is the note's again.
+    /// Closes the adoption socket, and restores the state file if the socket had replaced it.
     pub(super) fn close_door(&mut self, guardian: &Guardian) {
         self.door = None;
         if std::mem::take(&mut self.lacks_note) && !guardian.has_stopped() {
@@ -97,7 +100,8 @@ impl Files {
         log::error!(target: &self.resource, "the next daemon cannot find this worker{beside}: {error}; so what runs is stopped");
     }
 
-    /// Makes them again if the lock is gone. Whether it was. `is_told`: the administrator knows that.
+    /// Recreates the files if the lock is gone, and returns whether it was. `is_told` means that the loss has already
+    /// been logged.
     pub(super) fn renew(&mut self, is_told: bool) -> bool {
         let Some(lock) = &mut self.lock else { return false };
         let path = lock.path().to_owned();
@@ -119,9 +123,9 @@ impl Files {
         true
     }
 
-    /// At the end of this worker. `is_forgotten`: the next one need not know of anything.
+    /// Removes the files at exit. `is_forgotten` means that the next worker needs nothing from the hook run file.
     pub(super) fn remove(&mut self, is_forgotten: bool) {
-        // What is not known to be gone the next worker looks for.
+        // Keep the file otherwise, so that the next worker looks for what may remain.
         self.notebook.take().filter(|_| is_forgotten).inspect(|notebook| notebook.remove());
         if let Some(Err(error)) = self.lock.take().map(Pidfile::remove) {
             log::warn!("{error}");

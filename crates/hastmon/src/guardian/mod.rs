@@ -1,5 +1,5 @@
-//! The process of one worker: one loop that waits for everything at once, asks [`hastmon_core::guardian::Guardian`] what to do, and
-//! does it. Decides nothing itself, has no keys, and calls no other node.
+//! The worker process: one loop that waits for all inputs, passes them to [`hastmon_core::guardian::Guardian`], and
+//! executes the resulting actions. It makes no decisions, has no keys, and connects to no other node.
 
 pub(crate) mod alone;
 mod files;
@@ -50,38 +50,41 @@ use crate::log_event;
 use crate::os::realtime::Starter;
 use crate::os::{clock, heap, log, process, realtime, sysexits};
 
-/// News from the tasks of this process that wait in line. They come in ones and twos at every heartbeat; a task that finds the line full
+/// The capacity of the input queue. Only one or two inputs arrive per heartbeat, and a task that finds the queue full
 /// waits.
 const MAX_NEWS: usize = 64;
 
-/// Without a daemon a worker looks so often whether its files are there: that of a paused resource may wait for days.
+/// The interval at which a worker without a daemon checks that its files exist. The worker of a paused resource may
+/// wait for days.
 const LOOK_ALONE_EVERY: Duration = Duration::from_secs(5);
 
-/// So many descriptors that are ready are told of at once, as many as a worker has on a bad day: there is room for each in every worker, and the
-/// runtime's own number takes 12 kB.
+/// The number of I/O events per poll, about the most descriptors that a worker has. The runtime's default would take 12
+/// kB in every worker.
 const EVENTS_AT_ONCE: usize = 64;
 
-/// At its end a worker waits so long for the daemon to hear its last words.
+/// How long an exiting worker waits for the daemon to accept its last messages.
 const FAREWELL_TIME: Duration = Duration::from_secs(1);
 
-/// Where the tasks of a worker tell their news. Boxed: a line sets room aside for many.
+/// The sender through which a worker's tasks deliver inputs. They are boxed because the queue reserves space for many.
 pub(crate) type News = mpsc::Sender<Box<Input>>;
 
 fn runtime() -> io::Result<Runtime> {
     tokio::runtime::Builder::new_current_thread().enable_all().max_io_events_per_tick(EVENTS_AT_ONCE).build()
 }
 
-/// Has the libraries set up before the first fork what they would in each worker, so that all share those pages. What fails is done there.
+/// Initializes the libraries before the first fork, so that all workers share those pages. Whatever fails here is done
+/// again in each worker.
 pub(crate) fn prepare() {
-    // The first runtime leaves a table of signals, and a pipe that tells of them. Any worker may empty that pipe, so none may count on `tokio::signal`.
+    // The first runtime leaves a signal table and a signal pipe. Any worker may drain that pipe, so none may rely on
+    // `tokio::signal`.
     if process::ends_are_told_without_signal() {
         drop(runtime());
     }
-    // The first call has the loader look up a symbol.
+    // The first call makes the loader look up a symbol.
     let _ = getrandom::u64();
 }
 
-/// Runs this process as a worker, to its end. The main daemon is at the other end of `daemon`.
+/// The main function of a worker. The daemon is at the other end of `daemon`.
 pub(crate) fn main(daemon: OwnedFd) -> ExitCode {
     let runtime = match runtime() {
         Ok(runtime) => runtime,
@@ -100,13 +103,14 @@ pub(crate) fn main(daemon: OwnedFd) -> ExitCode {
     crate::ipc::end("a worker cannot go on", LocalSet::new().block_on(&runtime, life))
 }
 
-/// Keeps a step out of its caller's future and frame: a page of stack that was used once stays for as long as the process.
+/// Keeps a step out of its caller's future and stack frame. A stack page that was used once stays allocated for the
+/// life of the process.
 #[inline(never)]
 fn apart<'a, F: Future + 'a>(step: impl FnOnce() -> F) -> Pin<Box<dyn Future<Output = F::Output> + 'a>> {
     Box::pin(step())
 }
 
-/// A worker that has begun.
+/// The I/O side of a running worker.
 struct Life {
     guardian: Box<Guardian>,
     daemon: Daemon,
@@ -117,22 +121,23 @@ struct Life {
     remains: Rc<Remains>,
     watcher: Watcher,
     secondaries: Secondaries,
-    /// To what feeds the hardware watchdog.
+    /// Sends stop promises to the hardware watchdog feeder.
     promises: Promises,
     news: News,
     inbox: mpsc::Receiver<Box<Input>>,
-    /// What it has decided at its beginning.
+    /// The actions from the worker's initialization.
     first: Vec<Action>,
-    /// The daemon has said that it leaves: its end is no fault.
+    /// The daemon has announced its exit, so that exit is not a fault.
     is_forewarned: bool,
-    /// A thread is on its way to reboot this host, and would end with this process.
+    /// A thread is rebooting this host, and would end with this process.
     reboots: bool,
     is_over: bool,
 }
 
-/// `None`: it is to end before it has begun.
+/// Sets the worker up. Returns `None` if it must exit without starting.
 async fn begin(daemon: OwnedFd) -> io::Result<Option<Box<Life>>> {
-    // The kernel sends it to a worker that was stopped (SIGSTOP) when its daemon dies, together with CONT. It shall go on then, not die.
+    // The kernel sends SIGHUP and SIGCONT to a stopped worker when its daemon dies. The worker must continue then, not
+    // die.
     signal_hook::flag::register(Signal::HUP.as_raw(), Arc::default())?;
     let channel = Channel::new(daemon)?;
     let Some((ToWorker::Setup(mut setup), mut timer)) = channel.receive().await? else { return Ok(None) };
@@ -145,7 +150,7 @@ async fn begin(daemon: OwnedFd) -> io::Result<Option<Box<Life>>> {
             return Ok(None);
         }
     };
-    // Without the lock the note would be another worker's.
+    // Without the lock, the file would belong to another worker.
     let notebook = held.as_ref().and_then(|_| open_notebook(&setup.lock, &setup.charge.resource.name)).map(Rc::new);
     let remains = end_orphan(&setup.charge, notebook.as_ref()).await;
 
@@ -175,7 +180,7 @@ async fn begin(daemon: OwnedFd) -> io::Result<Option<Box<Life>>> {
     })))
 }
 
-/// In a frame of its own, see [`apart`]. The copy has none of the spare room that reading has left in the charge.
+/// Runs in its own stack frame, see [`apart`]. The clone drops the spare capacity that deserializing left in the setup.
 #[inline(never)]
 fn new_guardian(
     now: Instant,
@@ -186,7 +191,7 @@ fn new_guardian(
     Guardian::new(now, charge.clone(), prolonged, was_killed)
 }
 
-/// Ends the call that a worker before this one has left, and notes what is left of it.
+/// Terminates the hook run that a previous worker left behind, and records its leftovers.
 async fn end_orphan(charge: &Charge, notebook: Option<&Rc<Notebook>>) -> Rc<Remains> {
     let remains = Rc::new(Remains::new(&charge.resource.name, notebook.cloned()));
     if let Some(notebook) = notebook {
@@ -195,7 +200,8 @@ async fn end_orphan(charge: &Charge, notebook: Option<&Rc<Notebook>>) -> Rc<Rema
     remains
 }
 
-/// From here on this process is realtime, and the scripts that it starts are not. What is not permitted the main daemon has told.
+/// Gives this process realtime priority, but not the scripts that it starts. The daemon has already logged missing
+/// permissions.
 fn begin_realtime() -> io::Result<Starter> {
     log::keep_thread();
     let starter = Starter::new()?;
@@ -205,7 +211,7 @@ fn begin_realtime() -> io::Result<Starter> {
     Ok(starter)
 }
 
-/// To be called while the lock is held.
+/// Opens the hook run file. Call it while the lock is held.
 fn open_notebook(path: &Path, resource: &str) -> Option<Notebook> {
     Notebook::open(path)
         .inspect_err(|error| {
@@ -218,7 +224,7 @@ fn open_notebook(path: &Path, resource: &str) -> Option<Notebook> {
         .ok()
 }
 
-/// The next caller, while there is no daemon.
+/// Accepts the next connection on the adoption socket, which is open only while there is no daemon.
 async fn caller(door: Option<&Door>) -> Channel {
     match door {
         Some(door) => door.accept().await,
@@ -243,7 +249,7 @@ impl Life {
                 caller = caller(self.files.door()) => (Some(Input::Timer), Some(caller)),
                 () = self.sleeper.until(deadline.into_iter().chain(look).chain(beat).min(), self.guardian.permit_ends()) => (Some(Input::Timer), None),
             };
-            // After this process has stood still, what the daemon has done for it meanwhile counts before the time.
+            // After a stall, the daemon's renewals from that period must be read before the clock is checked.
             self.daemon.read_ahead();
             while !self.is_over
                 && let Some(heard) = self.daemon.next()
@@ -254,7 +260,7 @@ impl Life {
             if self.daemon.is_gone() && !self.is_over {
                 self.wait_for_daemon(caller);
             }
-            // The next calls of `status` may be those of the daemon.
+            // The daemon may run `status` from now on, so free unused memory.
             let may_sleep = self.guardian.guarded().is_some() || self.guardian.has_stopped();
             if may_sleep && deadline.is_some() && self.guardian.next_deadline().is_none() {
                 heap::give_back();
@@ -265,7 +271,7 @@ impl Life {
 
     async fn end(&mut self) {
         self.files.close_door(&self.guardian);
-        // The last words shall be heard, but nobody who is stuck can hold up the end.
+        // Deliver the last messages, but do not let a stuck receiver delay the exit.
         let last_words = async { tokio::join!(self.daemon.say_all(), self.scripts.all_started()) };
         let _ = tokio::time::timeout(FAREWELL_TIME, last_words).await;
         if self.reboots {
@@ -274,7 +280,7 @@ impl Life {
         self.files.remove(self.remains.is_forgotten());
     }
 
-    /// Lets the next daemon find this worker, and answers one that has.
+    /// Lets the next daemon find this worker, and greets one that has connected.
     fn wait_for_daemon(&mut self, caller: Option<Channel>) {
         if let Err(error) = self.term.catch() {
             ::log::debug!("SIGTERM would leave the resource running: {error}");
@@ -288,7 +294,7 @@ impl Life {
         caller.into_iter().for_each(|caller| self.daemon.greet(caller, self.guardian.waiting()));
     }
 
-    /// A daemon that has hung takes with it what it was told meanwhile.
+    /// Saves the events that the lost daemon has not acknowledged, because a hung daemon loses them.
     #[inline(never)]
     fn note_unheard(&mut self) {
         for (at, event) in self.guardian.take_unheard() {
@@ -296,7 +302,7 @@ impl Life {
         }
     }
 
-    /// Passes on what has happened while no daemon was there.
+    /// Forwards the events that were saved while there was no daemon.
     #[inline(never)]
     fn tell_noted(&mut self) {
         for (at, event) in self.files.lock().map(alone::take).unwrap_or_default() {
@@ -326,10 +332,10 @@ impl Life {
             }
             ToWorker::Feeder(feeder) => {
                 self.promises.set_feeder(feeder);
-                // It is told now.
+                // Run a step now, so that the feeder gets the promise.
                 self.handle(None, Input::Timer);
             }
-            // What its parts have noted may be gone as well: whoever looks at them notes it again.
+            // The state files of the parts may be gone too, and checking the parts recreates them.
             ToWorker::RenewLock(is_told) if self.files.renew(is_told) => self.look_again(),
             ToWorker::Secondary => self.secondaries.keep(with, self.guardian.resource().heartbeat_interval),
             ToWorker::LookAgain => self.look_again(),
@@ -341,11 +347,11 @@ impl Life {
         self.handle(None, if self.watcher.is_watching() { Input::Noticed } else { Input::Timer });
     }
 
-    /// `told`: a deadline that has come as a message.
+    /// Passes an input to the state machine. `told` is a deadline that arrived as a message.
     fn handle(&mut self, told: Option<Instant>, input: Input) {
         if !self.is_over {
             let now = clock::now();
-            // This process may stand still at any instruction: all counts that was said before the clock was read.
+            // This process may stall at any instruction, so read every message that was sent before the clock was read.
             self.daemon.read_ahead();
             let prolonged = self.daemon.deadline_ahead().or(told).max(self.sleeper.prolonged());
             let actions = self.guardian.handle(now, prolonged, input);
@@ -353,7 +359,7 @@ impl Life {
         }
     }
 
-    /// Does what was decided. What it calls and has a large frame is `#[inline(never)]`, see [`apart`].
+    /// Executes the actions. Callees with a large stack frame are `#[inline(never)]`, see [`apart`].
     fn carry_out(&mut self, actions: Vec<Action>) {
         let guardian = &self.guardian;
         self.files.note(guardian);
@@ -368,7 +374,7 @@ impl Life {
                 }
                 Action::Watch { runs } => {
                     let enough_for = self.watcher.begin(resource, runs);
-                    // Where there is no room for it, `status` is called once more.
+                    // If the queue is full, `status` is simply run once more.
                     let _ = self.news.try_send(Input::Watched(enough_for).into());
                 }
                 Action::TerminateHook(id) => self.scripts.signal(id, Signal::TERM),

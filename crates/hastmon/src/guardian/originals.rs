@@ -1,6 +1,6 @@
-//! Protocol 0 has no lease: a secondary takes over when its primary is silent. With each heartbeat the daemon gives the guardian a copy of the
-//! connections. When the next one stays out, because the daemon is dead or hangs, the guardian beats in its place until the resource is stopped.
-//! It makes no connection, and heeds no answer.
+//! Protocol 0 has no lease, so a secondary takes over when its primary is silent. With each heartbeat, the daemon gives
+//! the worker a copy of the connections. If the next copy does not come because the daemon is dead or hung, the worker
+//! sends the heartbeats until the resource has stopped. It opens no connections and ignores replies.
 
 use std::os::fd::OwnedFd;
 use std::time::Duration;
@@ -14,14 +14,14 @@ use rustix::net::{RecvFlags, SendFlags, getpeername, getsockname, recv, send};
 
 use crate::os::clock;
 
-/// Answers are thrown away in pieces of this size, one for each heartbeat: it holds several.
+/// The size of the buffer in which replies are discarded, once per heartbeat. It holds several replies.
 const ANSWER_BYTES: usize = 512;
 const AT_ONCE: SendFlags = SendFlags::DONTWAIT.union(SendFlags::NOSIGNAL);
 
-/// A heartbeat of the daemon may be late by this part of the interval. A secondary bears a whole one.
+/// The daemon's heartbeat may be late by the interval divided by this value. A secondary tolerates a whole interval.
 const LATE_PARTS: u32 = 4;
 
-/// The secondaries that the daemon has beaten to.
+/// The secondaries to which the daemon has sent heartbeats.
 #[derive(Default)]
 pub(super) struct Secondaries(Vec<Secondary>);
 
@@ -32,7 +32,8 @@ struct Secondary {
 }
 
 impl Secondaries {
-    /// The daemon has just beaten over these. Drops the copies before, and what it has shut down.
+    /// Stores the connections on which the daemon has just sent a heartbeat. Drops their older copies and those that it
+    /// has shut down.
     pub(super) fn keep(&mut self, both: Vec<OwnedFd>, interval: Duration) {
         let Ok([asks, answers]) = <[OwnedFd; 2]>::try_from(both) else { return };
         let ends = |socket: &OwnedFd| (getsockname(socket), getpeername(socket));
@@ -40,10 +41,11 @@ impl Secondaries {
         self.0.push(Secondary { asks, answers, due: clock::now() + interval + interval / LATE_PARTS });
     }
 
-    /// Beats where that is due, and says when it is next. Without `is_alone` the answers are left for the daemon.
+    /// Sends the heartbeats that are due, and returns when the next one is. Unless `is_alone`, replies are left for the
+    /// daemon.
     #[inline(never)]
     pub(super) fn beat(&mut self, guardian: &Guardian, is_alone: bool) -> Option<Instant> {
-        // When no `stop` is tried any more, another node has to go on.
+        // Once no `stop` is attempted any more, another node must take over.
         if guardian.has_stopped() || guardian.permit_ends().or(guardian.next_deadline()).is_none() {
             return None;
         }
@@ -54,7 +56,7 @@ impl Secondaries {
             if is_alone {
                 let _ = recv(&secondary.answers, &mut [0; ANSWER_BYTES], RecvFlags::DONTWAIT);
             }
-            // A daemon that wakes takes no answer to a number that it has not sent.
+            // Use sequence number 1, because a daemon that wakes up rejects a reply to a number that it has not sent.
             let beat = frame::encode(Version::V0, &Heartbeat { state, seq: 1 }.encode(), NETWORK_LIMIT);
             let _ = beat.map(|bytes| send(&secondary.asks, &bytes, AT_ONCE));
         }

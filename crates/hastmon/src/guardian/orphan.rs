@@ -1,11 +1,11 @@
-//! The call of the script that runs, noted in a file beside the worker's lock: a call that was left running by a worker that was killed is
-//! found by the next worker, which ends it before it does anything else. Two calls of one script side by side are what nobody writes
-//! scripts for, and a `start` that ends behind everybody's back starts what another node runs by then.
+//! Records the running hook in a file beside the worker's lock. If the worker is killed, the next one finds that hook
+//! and terminates it before doing anything else. Scripts are not written to run twice at once, and a `start` that
+//! finishes unnoticed would start a resource that another node runs by then.
 //!
-//! The note is made before the process is there, so that no moment is left at which a worker could be killed unnoticed. It therefore has no
-//! process id, which could also be another's by the time it is read: it names a mark in the environment, never used twice. What the script
-//! has moved to a session of its own, as services do, is left alone; what of it is to go after all is the business of `remains.rs`, whose
-//! marks stand behind the note.
+//! The record is written before the process exists, so that the worker cannot be killed in between. It therefore holds
+//! no pid, which could also be reused, but a unique mark that the hook has in its environment. Processes that the
+//! script has moved to their own session, as services do, are left alone. `aborted_start.rs` handles those that must be
+//! killed, and its marks follow the record.
 
 use std::cell::{Cell, RefCell};
 use std::collections::HashSet;
@@ -25,32 +25,32 @@ use crate::file_name::beside;
 use crate::os::file::open_trusted;
 use crate::os::{clock, process};
 
-/// The mark of a call in its environment.
+/// The environment variable that holds a hook run's mark.
 pub(super) const MARK: &str = "HASTMON_CALL";
-/// Every note has this length, so that writing one over another needs no room on the disk: a random number, the number of the call, the
-/// session, the hook, and blanks.
+/// The fixed length of the record, so that overwriting it needs no disk space. It holds a random number, the run ID,
+/// the session and the hook, padded with blanks.
 const NOTE_BYTES: usize = 80;
-/// Behind the note and the end of its line stand the marks of starts that were cut short, on one line.
+/// The offset of the second line, which holds the marks of aborted starts.
 const MARKS_AT: u64 = 81;
-/// As many of the longest as are kept.
+/// The space for the maximum number of the longest marks.
 const MARKS_BYTES: usize = 1024;
-/// How often is looked whether an orphan has ended. Each look reads the environments of all processes.
+/// The interval for checking whether an orphaned hook has exited. Each check reads the environments of all processes.
 const POLL: Duration = Duration::from_millis(50);
 
-/// The file with the note.
+/// The file that records the running hook.
 #[derive(Debug)]
 pub(super) struct Notebook {
     file: RefCell<File>,
     path: PathBuf,
     session: i32,
-    /// What sets the marks of this worker apart from all others.
+    /// Distinguishes this worker's marks from all others.
     random: u64,
-    /// The call that is noted.
+    /// The ID of the recorded run.
     noted: Cell<Option<u64>>,
 }
 
-/// Removes the note of a worker that was killed, unless the call that it names changes the resource, or starts were cut short before: only of
-/// that must the next worker know. To be called while the lock is held.
+/// Removes the file of a killed worker, unless it names a hook that changes the resource or holds marks of starts. The
+/// next worker needs only those. Call it while the lock is held.
 pub(crate) fn remove_harmless_note(lock: &Path) {
     let path = note_path(lock);
     let changes = |note: &str| note.split_whitespace().any(|word| matches!(word, "start" | "stop" | "kill"));
@@ -59,7 +59,7 @@ pub(crate) fn remove_harmless_note(lock: &Path) {
         lines.next().is_none_or(|note| !changes(note)) && lines.next().is_none_or(str::is_empty)
     };
     if fs::read_to_string(&path).is_ok_and(|text| is_harmless(&text)) {
-        // One that stays does no harm.
+        // A file that stays is harmless.
         let _ = fs::remove_file(&path);
     }
 }
@@ -68,7 +68,7 @@ fn note_path(lock: &Path) -> PathBuf {
     beside(lock, "call")
 }
 
-/// A call that was left behind.
+/// A hook run that an earlier worker left behind.
 struct Orphan {
     mark: String,
     session: i32,
@@ -76,10 +76,10 @@ struct Orphan {
 }
 
 impl Notebook {
-    /// Opens or creates the file that belongs to a lock. To be called while that is held.
+    /// Opens or creates the file that belongs to `lock`. Call it while the lock is held.
     ///
     /// # Errors
-    /// The system refuses.
+    /// Fails if the file cannot be opened or is not a trusted regular file.
     pub(super) fn open(lock: &Path) -> io::Result<Self> {
         let path = note_path(lock);
         let file = open_trusted(&path, OFlags::RDWR | OFlags::CREATE)?;
@@ -90,10 +90,10 @@ impl Notebook {
         Ok(Self { file: RefCell::new(file), path, session: process::session()?, random, noted: Cell::default() })
     }
 
-    /// Writes all that is noted once more, beside a lock that was made again.
+    /// Copies the contents to a new file beside a recreated lock.
     ///
     /// # Errors
-    /// The system refuses.
+    /// Fails if the old file cannot be read or the new one cannot be written.
     pub(super) fn renew(&self, lock: &Path) -> io::Result<()> {
         let text = self.read(0, NOTE_BYTES + MARKS_BYTES)?;
         let next = Self::open(lock)?.file.into_inner();
@@ -102,50 +102,50 @@ impl Notebook {
         Ok(())
     }
 
-    /// Notes that a call begins; its mark.
+    /// Records the start of a hook run, and returns its mark.
     pub(super) fn begin(&self, id: u64, hook: Hook) -> String {
         let mark = format!("{:016x}-{id}", self.random);
         self.noted.set(Some(id));
-        // Only the end of this worker at the wrong moment makes it matter.
+        // A failure matters only if this worker dies at the wrong moment.
         if let Err(error) = self.write(&format!("{mark} {} {hook}", self.session)) {
             log::warn!("cannot note in {} which call of the script runs: {error}", self.path.display());
         }
         mark
     }
 
-    /// Notes that a call has ended, unless another one has begun since.
+    /// Records the end of a hook run, unless another one has begun since.
     pub(super) fn end(&self, id: u64) {
         if self.noted.get() == Some(id) {
-            // The note of a call that has ended does no harm: nothing is found of it.
+            // A stale record is harmless, because no process has its mark.
             let _ = self.write("");
         }
     }
 
-    /// Removes the file: nothing runs.
+    /// Removes the file. Call it when nothing is running.
     pub(super) fn remove(&self) {
-        // One that stays does no harm, either.
+        // A file that stays is harmless.
         let _ = fs::remove_file(&self.path);
     }
 
-    /// The marks that an earlier worker, or this one, has [`keep`](Self::keep)t.
+    /// The marks that this or an earlier worker stored with [`keep`](Self::keep).
     pub(super) fn kept(&self) -> Vec<String> {
         let text = self.read(MARKS_AT, MARKS_BYTES).unwrap_or_default();
-        // Behind the first line stands what is left of longer ones.
+        // The rest of earlier, longer lines may follow the first line.
         text.lines().next().unwrap_or_default().split_whitespace().map(str::to_owned).collect()
     }
 
-    /// Keeps these marks, and no others, for the next worker.
+    /// Stores exactly these marks for the next worker.
     pub(super) fn keep<'a>(&self, marks: impl IntoIterator<Item = &'a String>) {
         let mut line = marks.into_iter().map(String::as_str).collect::<Vec<_>>().join(" ");
         line.push('\n');
-        // Only the end of this worker at the wrong moment makes it matter.
+        // A failure matters only if this worker dies at the wrong moment.
         if let Err(error) = self.file.borrow().write_all_at(line.as_bytes(), MARKS_AT) {
             log::warn!("cannot note in {} which starts were cut short: {error}", self.path.display());
         }
     }
 
-    /// Deals with what an earlier worker has left running. What its `start` has put into other sessions is for `note` to
-    /// remember, by the mark of the call.
+    /// Waits for or terminates the hook that an earlier worker left running. For a `start`, passes its mark to `note`,
+    /// because it may have put processes into other sessions.
     pub(super) async fn end_orphan(&self, charge: &Charge, note: impl Fn(&str)) {
         let Some(orphan) = self.orphan() else { return };
         let (hook, resource) = (&orphan.hook, &charge.resource.name);
@@ -183,7 +183,7 @@ impl Notebook {
             }
             if let Some(signal) = signal {
                 for group in groups {
-                    // Fails only when the group is gone, which is what was wanted.
+                    // Fails only if the group is already gone.
                     let _ = kill_process_group(group, signal);
                 }
             }

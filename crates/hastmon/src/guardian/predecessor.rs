@@ -1,4 +1,4 @@
-//! The wait of a new worker for the one before it: one at a time acts for a resource on this node.
+//! Makes a new worker wait for its predecessor, so that only one worker at a time acts for a resource on this node.
 
 use std::time::Duration;
 
@@ -9,27 +9,28 @@ use crate::os::clock;
 use crate::os::pidfile::{Pidfile, PidfileError};
 use crate::{door, leftover};
 
-/// A worker that waits for its predecessor to end looks so often.
+/// The interval at which a waiting worker retries the lock.
 const LOCK_RETRY: Duration = Duration::from_millis(50);
-/// It repeats that it waits, so that it is found in today's log.
+/// The interval at which the wait is logged again, so that it appears in recent logs.
 const TELL_AGAIN: Duration = Duration::from_secs(60);
 
-/// Waits for the lock, and says so when that lasts. Gives it, and whether the worker before was killed; an error when this one does not begin.
-/// Where the lock cannot be had (on a read-only or full disk, say) it is better to go on without than not at all.
+/// Waits for the lock, and logs the wait. Returns the lock and whether the previous worker was killed, or an error if
+/// this worker must not start. If the lock cannot be created, for example on a read-only or full disk, the worker
+/// continues without it.
 pub(super) async fn wait_for_predecessor(
     channel: &Channel,
     setup: &mut Setup,
 ) -> Result<(Option<Pidfile>, bool), Parting> {
     let mut told = None;
     loop {
-        // A worker that ends in order removes it.
+        // A worker that exits in order removes its lock.
         let is_left = setup.lock.exists();
         match Pidfile::acquire(&setup.lock) {
             Ok(lock) => {
                 let noted = || leftover::read(&setup.lock).map(|left| left.runs);
                 door::remove(&setup.lock);
                 if let Some(parting) = setup.reads_note.then(|| setup.charge.why_not_begin(noted())).flatten() {
-                    // One that stays says that this worker was killed, which costs a `stop`.
+                    // A leftover lock would suggest that this worker was killed, which costs a `stop`.
                     let _ = lock.remove();
                     return Err(parting);
                 }
@@ -58,7 +59,7 @@ pub(super) async fn wait_for_predecessor(
     }
 }
 
-/// Says whether this worker is still to begin.
+/// Applies a message that arrives during the wait. Returns whether this worker should still start.
 fn hear(setup: &mut Setup, message: ToWorker) -> bool {
     match message {
         ToWorker::Brief(brief) => return setup.charge.hear(brief),
@@ -66,7 +67,7 @@ fn hear(setup: &mut Setup, message: ToWorker) -> bool {
             setup.charge.first.permit.iter_mut().for_each(|permit| permit.until = permit.until.max(until))
         }
         ToWorker::Feeder(feeder) => setup.feeder = feeder,
-        // It has no lock yet, has not looked yet, and has nothing to stop.
+        // This worker has no lock yet, has checked nothing, and has nothing to stop.
         ToWorker::RenewLock(_) | ToWorker::LookAgain | ToWorker::Secondary | ToWorker::Leaving => {}
         ToWorker::Setup(_) | ToWorker::Adopt { .. } | ToWorker::Dismiss => return false,
     }

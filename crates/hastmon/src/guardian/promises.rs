@@ -1,4 +1,5 @@
-//! What this worker promises to what feeds the hardware watchdog ([`feeder`](crate::feeder)): until when its resource will have ended. Decides nothing.
+//! Sends this worker's promise to the hardware watchdog feeder ([`feeder`](crate::feeder)): the time by which its
+//! resource will have stopped.
 
 use std::path::PathBuf;
 
@@ -11,7 +12,7 @@ use crate::feeder::{Word, say};
 pub(super) struct Promises {
     feeder: Option<PathBuf>,
     resource: String,
-    /// What was said last.
+    /// The deadline that was last sent.
     said: Option<Guarded>,
 }
 
@@ -20,12 +21,13 @@ impl Promises {
         Self { feeder, resource: guardian.resource().name.clone(), said: None }
     }
 
-    /// Another feeder has heard nothing yet.
+    /// Switches to another feeder, which has received nothing yet.
     pub(super) fn set_feeder(&mut self, feeder: Option<PathBuf>) {
         (self.feeder, self.said) = (feeder, None);
     }
 
-    /// Says what has changed. The last word stands when this worker ends and leaves something running: the next one has to keep it.
+    /// Sends the promise if it has changed. If this worker exits and leaves the resource running, its last promise
+    /// stays in effect, and the next worker must keep it.
     pub(super) fn mind(&mut self, guardian: &Guardian) {
         if self.feeder.is_some() {
             match guardian.guarded() {
@@ -39,7 +41,7 @@ impl Promises {
     fn say(&mut self, guarded: Option<Guarded>) {
         let Some(feeder) = self.feeder.as_deref().filter(|_| self.said != guarded) else { return };
         let promise = Promise { resource: self.resource.clone(), worker: std::process::id(), guarded };
-        // One that is being replaced hears it the next time.
+        // If the feeder is being replaced, the promise is sent again next time.
         match say(feeder, &Word::Promise(promise)) {
             Ok(()) => self.said = guarded,
             Err(error) => log::debug!(target: &self.resource, "the hardware watchdog does not listen: {error}"),

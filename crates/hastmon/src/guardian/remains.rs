@@ -1,10 +1,10 @@
-//! What is left of a `start` that was cut short. A script that puts a service into a session of its own, and only then on record, may be
-//! ended between the two: `stop` and `status` do not find that service, and say in good faith that nothing runs. It would be started a
-//! second time then, here or elsewhere. So before that answer is believed, what still carries the mark of such a call is killed; while it
-//! is not gone, or nobody can tell, the answer does not count. How long that may take is not decided here: the limit of the call goes on.
+//! Kills the leftovers of an aborted `start`. A script may be terminated after it has moved a service into its own
+//! session but before it has recorded that service. `stop` and `status` then wrongly report that nothing runs, and the
+//! service could be started twice. Before such a result is accepted, all processes with the mark of that `start` are
+//! killed. The result does not count until they are known to be gone. The hook's own timeout limits this.
 //!
-//! A `stop` that cannot even be started (the file is gone, no process is to be had) stops nothing, and another node takes over all the same. So
-//! what the last starts have put into the background is killed then. What a service manager runs for it carries no mark, and goes on.
+//! A `stop` that cannot even be started stops nothing, yet another node takes over. In that case the background
+//! processes of the latest starts are killed. Processes run by a service manager have no mark, and keep running.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -20,44 +20,44 @@ use super::orphan::{MARK, Notebook};
 use crate::os::process::{self, Marked};
 use crate::os::thread;
 
-/// So many calls are remembered: a start that fails is tried `attempts` times before it is given up, and each may run into its limit. Of
-/// more the oldest are forgotten.
+/// The maximum number of aborted starts remembered; older ones are forgotten. A failing start is tried `attempts`
+/// times, and each attempt may time out.
 const MAX_CUT: usize = 16;
-/// The pause after the first look; what was killed is gone by then, as a rule. The next are longer: each look reads the environments of all
-/// processes.
+/// The delay after the first scan, by which killed processes are usually gone. Later delays are longer, because each
+/// scan reads the environments of all processes.
 const FIRST_PAUSE: Duration = Duration::from_millis(20);
-/// No pause is longer.
+/// The longest delay between scans.
 const LONGEST_PAUSE: Duration = Duration::from_millis(100);
-/// So many starts that have ended are remembered, the first and the latest: one has begun the service, and those after it have found it running, or
-/// have failed.
+/// The number of completed starts remembered: the first and the latest ones. One of them started the service, and the
+/// later ones found it running or failed.
 const MAX_STARTED: usize = 4;
-/// Before their marks in the notebook.
+/// The prefix of a completed start's mark in the hook run file.
 const STARTED: char = '=';
-/// The answer in place of one that does not count: a `stop` that has failed, a `status` that cannot tell.
+/// The result that replaces one that does not count. It means "failed" for `stop`, and "unknown" for `status`.
 const NO_ANSWER: Exit = Exit::Code(2);
 
-/// The marks of starts that were cut short and have not been found to be gone since.
+/// The marks of aborted starts whose processes are not yet known to be gone.
 #[derive(Debug, Default)]
 pub(super) struct Remains {
     resource: String,
-    /// Keeps the marks for the next worker, in case that this one is killed.
+    /// Stores the marks for the next worker, in case this one is killed.
     notebook: Option<Rc<Notebook>>,
     marks: RefCell<VecDeque<String>>,
-    /// Those of the starts that have ended by themselves since the resource was last stopped.
+    /// The marks of the starts that completed since the resource was last stopped.
     started: RefCell<VecDeque<String>>,
-    /// What the last look has found, which the log has named.
+    /// The processes that the last scan found and logged.
     found: RefCell<Vec<Pid>>,
     told_error: Cell<bool>,
-    /// The script has said that nothing runs, and what is left was not gone in time. That has been told.
+    /// The script reported that nothing runs, but the leftovers were not gone in time. This has been logged.
     is_stuck: Cell<bool>,
-    /// It was not permitted to kill what is left.
+    /// Permission to kill a leftover was denied.
     is_denied: Cell<bool>,
-    /// A copy of it goes with each look: there is one at a time, because it may hang as what it looks at does.
+    /// Each scan holds a clone. Only one runs at a time, because a scan may hang on a hung process.
     looks: Arc<()>,
 }
 
 impl Remains {
-    /// Begins with the marks that an earlier worker has left.
+    /// Starts with the marks that an earlier worker has left.
     pub(super) fn new(resource: &str, notebook: Option<Rc<Notebook>>) -> Self {
         let kept = notebook.as_ref().map(|notebook| notebook.kept()).unwrap_or_default();
         let (started, marks): (Vec<_>, Vec<_>) = kept.into_iter().partition(|mark| mark.starts_with(STARTED));
@@ -71,17 +71,17 @@ impl Remains {
         }
     }
 
-    /// No start was cut short, or all that those have left is gone.
+    /// Whether no aborted start may have left processes.
     pub(super) fn is_empty(&self) -> bool {
         self.marks.borrow().is_empty()
     }
 
-    /// Nothing that the next worker would have to know.
+    /// Whether there is nothing that the next worker needs to know.
     pub(super) fn is_forgotten(&self) -> bool {
         self.is_empty() && self.started.borrow().is_empty()
     }
 
-    /// A `start` has ended by itself.
+    /// Records a `start` that completed by itself.
     pub(super) fn note_started(&self, mark: String) {
         let mut started = self.started.borrow_mut();
         if started.len() == MAX_STARTED {
@@ -92,14 +92,14 @@ impl Remains {
         self.keep(&self.marks.borrow());
     }
 
-    /// The resource was stopped: what its starts have left is gone, or is meant to stay.
+    /// Forgets the completed starts after a stop. Their processes are gone, or meant to stay.
     fn forget_started(&self) {
         if !self.started.take().is_empty() {
             self.keep(&self.marks.borrow());
         }
     }
 
-    /// A start is cut short.
+    /// Records an aborted start.
     pub(super) fn note(&self, mark: &str) {
         let mut marks = self.marks.borrow_mut();
         if marks.iter().any(|have| have == mark) {
@@ -117,10 +117,10 @@ impl Remains {
         self.keep(&marks);
     }
 
-    /// Whether a `start` may be called: not beside what is left and not gone, though the script finds nothing.
+    /// Checks whether a `start` may run.
     ///
     /// # Errors
-    /// Something is left.
+    /// Fails if leftovers of an earlier start are not gone, although the script finds nothing.
     pub(super) fn permit_start(&self) -> io::Result<()> {
         if self.is_stuck.get() {
             return Err(io::Error::other("not called beside what an earlier start, which was cut short, has left"));
@@ -128,8 +128,8 @@ impl Remains {
         Ok(())
     }
 
-    /// What the end of a call means: when it says that nothing runs, that is made true first. `told` is the last signal that was meant for
-    /// the call: the first one ends the look.
+    /// Verifies a hook's result: if it says that nothing runs, the leftovers are killed first. `told` returns the last
+    /// signal meant for the hook, and any signal aborts the wait.
     pub(super) async fn check(&self, hook: Hook, exit: Exit, told: impl Fn() -> Option<Signal>) -> Exit {
         let is_helpless = hook.ends() && matches!(exit, Exit::NotStarted(_));
         if is_helpless {
@@ -158,7 +158,7 @@ impl Remains {
                 exit
             }
             signal = out_of_time => {
-                // A `status` for which nobody waits any more is sent KILL at once: nothing is said of its time.
+                // A `status` that is no longer needed gets KILL at once. That is not a timeout, so log nothing.
                 if signal == Signal::TERM {
                     self.tell_stuck(hook);
                 }
@@ -167,7 +167,7 @@ impl Remains {
         }
     }
 
-    /// Kills what is left, and waits until it is gone, however long that takes.
+    /// Kills the leftovers and waits until they are gone, however long that takes.
     async fn end(&self, hook: Hook, is_helpless: bool) {
         let mut pause = FIRST_PAUSE;
         while !self.is_empty() {
@@ -185,7 +185,7 @@ impl Remains {
                         }
                     }
                 }
-                // It never can, and the answer of the script is all that there is.
+                // This system cannot scan for marks, so the script's result must be trusted.
                 Err(error) if error.kind() == io::ErrorKind::Unsupported => {
                     self.tell_error(&error);
                     self.forget(&marks);
@@ -198,7 +198,8 @@ impl Remains {
         }
     }
 
-    /// The living processes with one of these marks. Off the loop, because it reads much and may hang; but on it where no thread is to be had.
+    /// The live processes with one of these marks. The scan reads much and may hang, so it runs in a thread if one can
+    /// be started.
     async fn look(&self, marks: &[String]) -> io::Result<Vec<Marked>> {
         while Arc::strong_count(&self.looks) > 1 {
             tokio::time::sleep(FIRST_PAUSE).await;
@@ -214,7 +215,7 @@ impl Remains {
         looked.await.unwrap_or_else(|_| process::marked(&entries, None))
     }
 
-    /// Nothing is left of these.
+    /// Forgets marks whose processes are gone.
     fn forget(&self, gone: &[String]) {
         let mut marks = self.marks.borrow_mut();
         marks.retain(|mark| !gone.contains(mark));
@@ -356,7 +357,7 @@ mod tests {
         let first = Remains::new("web", Some(notebook(&directory)));
         first.note_started(mark);
         (0..MAX_STARTED).for_each(|call| first.note_started(format!("02-{call}")));
-        // The worker that started it was killed; this is the next one.
+        // Simulate the next worker, after the one that ran `start` was killed.
         let remains = Remains::new("web", Some(notebook(&directory)));
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         runtime.block_on(async {
@@ -397,7 +398,7 @@ mod tests {
             assert_eq!(remains.check(Hook::Status, Exit::Code(0), free).await, Exit::Code(0));
             assert_eq!(remains.check(Hook::Stop, Exit::Code(1), free).await, Exit::Code(1));
             assert!(child.try_wait().unwrap().is_none(), "it runs, says the script: nobody looks");
-            // The limit is there before anything is known.
+            // The timeout comes before any scan result.
             assert!(remains.permit_start().is_ok(), "what runs may be told to start again");
             for (hook, exit) in [(Hook::Stop, 0), (Hook::Status, 1)] {
                 assert_eq!(remains.check(hook, Exit::Code(exit), || Some(Signal::TERM)).await, NO_ANSWER);

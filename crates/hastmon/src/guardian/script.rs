@@ -1,4 +1,4 @@
-//! The processes of a worker's hooks: started, signalled and reaped. Knows no queue and no limit of time.
+//! Starts, signals and reaps the processes of a worker's hooks. Queueing and timeouts are handled elsewhere.
 
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
@@ -27,16 +27,16 @@ use crate::parts::StopOptions;
 use crate::script::output::Output;
 use crate::script::{group_of, how_ended, prepare, why_not_started};
 
-/// Calls whose output is still read when they are over, because something that they have left running holds it open: one for each service
-/// that `start` has left, some for those of before. A script that leaves something behind at every call would take all descriptors.
+/// The maximum number of outputs read at once. Leftover processes keep an output open after the hook ends, such as each
+/// service that `start` leaves. A script that leaves one at every run would otherwise use up all descriptors.
 const MAX_OUTPUTS: usize = 16;
-/// How often is looked whether the processes of a call that was ended are gone.
+/// The interval for checking whether the processes of a terminated hook are gone.
 const GROUP_POLL: Duration = Duration::from_millis(50);
-/// How often is looked whether a call has ended untold: a runtime that is out of descriptors falls back on a signal, which a worker may miss
-/// ([`prepare`](super::prepare)).
+/// The interval for polling a hook's exit. A runtime without free descriptors falls back on a signal, which a worker
+/// may miss ([`prepare`](super::prepare)).
 const END_POLL: Duration = Duration::from_millis(250);
 
-/// The hooks that run now, one, and others that were left behind.
+/// The hook processes of a worker: the current one, and any that were abandoned.
 #[derive(Debug)]
 pub(super) struct Scripts {
     news: News,
@@ -44,33 +44,33 @@ pub(super) struct Scripts {
     role: Role,
     notebook: Option<Rc<Notebook>>,
     remains: Rc<Remains>,
-    /// Starts the processes when this one is realtime.
+    /// Starts the processes if this one has realtime priority.
     starter: Option<Rc<Starter>>,
     running: Running,
-    /// A copy of it goes with each output that is read.
+    /// Each output being read holds a clone of this counter.
     outputs: Rc<()>,
     told_outputs: Cell<bool>,
 }
 
 type Running = Rc<RefCell<HashMap<u64, Group>>>;
 
-/// The process group of a call.
+/// The process group of a hook run.
 #[derive(Debug, Default)]
 struct Group {
     /// `None` until its process is started.
     id: Option<Pid>,
-    /// The last signal that was sent to it, or will be as soon as it is there.
+    /// The last signal that was sent to the group, or will be once it exists.
     told: Option<Signal>,
-    /// It has ended, so its number may be another's; what its answer is worth is being looked at.
+    /// The hook has exited and its result is being verified. Its group ID may have been reused.
     has_ended: bool,
-    /// The mark of a `start`, until that is cut short.
+    /// The mark of a `start`, until it is aborted.
     start: Option<String>,
-    /// It was not permitted to end it.
+    /// Permission to signal the group was denied.
     is_denied: bool,
 }
 
 impl Group {
-    /// Sends the last signal that was meant for it.
+    /// Sends the last requested signal.
     fn signal(&mut self) {
         if let (Some(id), Some(signal)) = (self.id, self.told) {
             self.is_denied |= !process::signal_group(id, signal);
@@ -78,10 +78,10 @@ impl Group {
     }
 }
 
-/// How often is looked whether the processes that are being started are there.
+/// The interval for checking whether pending processes have been started.
 const START_POLL: Duration = Duration::from_millis(5);
 
-/// A process that is started, or will be by another thread.
+/// A process that has been started, or will be by another thread.
 enum Begun {
     Now(io::Result<Child>),
     Soon(Rc<Starter>, Box<Command>),
@@ -118,7 +118,7 @@ impl Scripts {
         }
     }
 
-    /// Starts the script; its end becomes news.
+    /// Starts a hook. Its exit is sent to the main loop.
     #[inline(never)]
     pub(super) fn run(&self, guardian: &Guardian, call: &Call) {
         let (id, resource) = (call.id, guardian.resource());
@@ -166,7 +166,7 @@ impl Scripts {
             let exit = remains.check(hook, exit, told).await;
             let is_denied = running.borrow_mut().remove(&id).is_some_and(|group| group.is_denied);
             notebook.inspect(|notebook| notebook.end(id));
-            // The loop that hears the news ends only with the process.
+            // The main loop ends only with the process.
             let output = output.map(|(output, task)| {
                 let tail = output.tail();
                 if output.is_over() {
@@ -183,11 +183,11 @@ impl Scripts {
         });
     }
 
-    /// Sends a signal to the process group of a call. One that has ended is left alone: its number may be another's by now.
+    /// Sends a signal to a hook's process group, unless it has exited and its ID may have been reused.
     pub(super) fn signal(&self, id: u64, signal: Signal) {
         if let Some(group) = self.running.borrow_mut().get_mut(&id) {
             group.told = Some(signal);
-            // Not only when it has ended: one that hangs in the kernel may never do so.
+            // Record the abort now, because a process that hangs in the kernel may never exit.
             if let Some(mark) = group.start.take() {
                 self.remains.note(&mark);
             }
@@ -197,14 +197,14 @@ impl Scripts {
         }
     }
 
-    /// Waits until no process is being started: what is to be ended shall be, before this process ends.
+    /// Waits until no process is still being started, so that pending signals are delivered before this process exits.
     pub(super) async fn all_started(&self) {
         while self.running.borrow().values().any(|group| group.id.is_none()) {
             tokio::time::sleep(START_POLL).await;
         }
     }
 
-    /// Starts a process: at once, or when this one is realtime by the thread that is not.
+    /// Starts a process directly, or through a normal thread if this process has realtime priority.
     fn begin(&self, mut command: Command) -> Begun {
         heap::as_usual(command.as_std_mut());
         match &self.starter {
@@ -213,7 +213,7 @@ impl Scripts {
         }
     }
 
-    /// What the call prints goes to a pipe; to nowhere when too much is read already.
+    /// Creates the pipe for a hook's output, or uses `/dev/null` if too many are open.
     fn output(&self, resource: &Resource) -> io::Result<(Option<OwnedFd>, OwnedFd)> {
         let open = Rc::strong_count(&self.outputs) - 1;
         if open < MAX_OUTPUTS {
@@ -232,7 +232,7 @@ impl Scripts {
         Ok((None, File::options().write(true).open("/dev/null")?.into()))
     }
 
-    /// Has the fence script turn this node off; its end becomes news.
+    /// Runs the fence script for this node. Its exit is sent to the main loop.
     #[inline(never)]
     pub(super) fn fence(&self, resource: &Resource) {
         let Some(path) = resource.fence.clone() else { return };
@@ -262,7 +262,7 @@ impl Scripts {
             .args(call.hook.arguments(&resource.name))
             .envs(guardian.epoch().map(|epoch| ("HASTMON_EPOCH", epoch.to_string())))
             .env(MARK, mark.unwrap_or_default())
-            // A worker's own is nothing to read, either, and need not be opened for each call.
+            // The worker's own standard input is `/dev/null`, which saves opening it for each run.
             .stdin(Stdio::inherit())
             .stdout(writer.try_clone()?)
             .stderr(writer);
@@ -270,7 +270,7 @@ impl Scripts {
     }
 }
 
-/// A call has its process. What it was told meanwhile it hears now.
+/// Records a hook's process, and sends it any signal requested meanwhile.
 fn note_start(running: &Running, id: u64, child: &Child) {
     let pid = group_of(child);
     if let Some(group) = running.borrow_mut().get_mut(&id).filter(|group| group.id.is_none()) {
@@ -287,8 +287,8 @@ async fn end_of(child: &mut Child) -> Exit {
     }
 }
 
-/// A call that was told to end is over when its whole group is: what its first process has left would go on beside the next call. It has
-/// the same time as that process had, until KILL is sent, which leaves nothing that could act.
+/// Waits until the whole group of a terminated hook is gone, because its leftovers would run beside the next hook. The
+/// wait ends when KILL is sent, which leaves nothing that could act.
 async fn rest_is_gone(running: &Running, id: u64) {
     loop {
         let told = running.borrow().get(&id).and_then(|group| group.id.zip(group.told));
@@ -300,7 +300,8 @@ async fn rest_is_gone(running: &Running, id: u64) {
     }
 }
 
-/// What a call was not permitted to do, or hastmon with it, when a capability is missing: no script says which.
+/// Explains a failure caused by a missing capability, of the hook or of hastmon. Scripts do not say which one is
+/// missing.
 fn denied(hook: Hook, exit: &Exit, output: &[String], is_denied: bool) -> Option<String> {
     if is_denied {
         return Some(format!("it was cut short, but not all that it has started: {}", process::NOT_PERMITTED_TO_KILL));
@@ -314,7 +315,7 @@ fn denied(hook: Hook, exit: &Exit, output: &[String], is_denied: bool) -> Option
         .then(|| format!("the script was refused something; hastmon, and so its scripts, lack {}", lacks.join(", ")))
 }
 
-/// Reboots this host. Off the loop where a thread can be had: the kernel may wait for devices, and `stop` is tried on meanwhile.
+/// Reboots this host, in a thread if possible. The kernel may wait for devices, and `stop` is still retried meanwhile.
 #[inline(never)]
 pub(super) fn reboot(resource: &str) {
     let resource = resource.to_string();

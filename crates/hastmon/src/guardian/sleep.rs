@@ -1,4 +1,4 @@
-//! How a guardian sleeps until it has something to do: on the timer that its daemon moves on with the lease, or on its own alarm. Decides nothing.
+//! Puts a worker to sleep until it has work, either on the lease timer that its daemon extends or on its own alarm.
 
 use std::io;
 use std::os::fd::OwnedFd;
@@ -11,9 +11,9 @@ use crate::os::lease_timer::LeaseTimer;
 #[derive(Debug)]
 pub(super) struct Sleeper {
     alarm: Alarm,
-    /// `None`: the daemon sends each deadline.
+    /// The lease timer; `None` if the daemon sends each deadline as a message.
     timer: Option<LeaseTimer>,
-    /// The timer has rung for this deadline. It does so early, and once.
+    /// The deadline for which the timer has fired. It fires once, and slightly early.
     rung: Option<Instant>,
 }
 
@@ -22,7 +22,7 @@ impl Sleeper {
         Ok(Self { alarm: Alarm::new()?, timer: timer.map(LeaseTimer::new).transpose()?, rung: None })
     }
 
-    /// Takes the timer of another daemon.
+    /// Switches to the timer of another daemon.
     pub(super) fn set_timer(&mut self, timer: Option<OwnedFd>) {
         self.rung = None;
         self.timer = timer.map(LeaseTimer::new).transpose().unwrap_or_else(|error| {
@@ -36,7 +36,7 @@ impl Sleeper {
         self.timer.as_ref()?.end()
     }
 
-    /// Waits until `due`, or until the permit ends, or a little less.
+    /// Waits until `due` or the end of the permit. May return slightly earlier.
     pub(super) async fn until(&mut self, due: Option<Instant>, permit_ends: Option<Instant>) {
         let will_ring = permit_ends.is_some() && self.rung != permit_ends && self.prolonged() == permit_ends;
         let Some(timer) = self.timer.as_mut().filter(|_| will_ring) else {
@@ -44,7 +44,7 @@ impl Sleeper {
         };
         tokio::select! {
             () = self.alarm.until(due) => {}
-            // After an error, too, the alarm does the rest.
+            // The alarm covers the remaining time, also after an error.
             _ = timer.rings() => self.rung = timer.end(),
         }
     }

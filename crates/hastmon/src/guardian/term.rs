@@ -1,4 +1,5 @@
-//! SIGTERM for a worker. With a daemon it dies of that, and is replaced. Without one nobody would end the resource: it does so first.
+//! SIGTERM handling for a worker. With a daemon, the worker dies and is replaced. Without one, nothing else would stop
+//! the resource, so the worker stops it first.
 
 use std::io;
 use std::os::unix::net::UnixStream;
@@ -7,12 +8,12 @@ use rustix::process::Signal;
 use signal_hook::low_level;
 use tokio::io::AsyncReadExt;
 
-/// Caught only when a daemon has gone once: most workers never need its memory.
+/// The SIGTERM handler. It is installed only once a daemon has gone, so most workers save its memory.
 #[derive(Debug, Default)]
 pub(super) struct Term(Option<tokio::net::UnixStream>);
 
 impl Term {
-    /// From now on the signal is told by [`comes`](Self::comes).
+    /// Installs the handler. From then on, [`comes`](Self::comes) reports the signal.
     pub(super) fn catch(&mut self) -> io::Result<()> {
         if self.0.is_none() {
             let (hears, tells) = UnixStream::pair()?;
@@ -24,7 +25,7 @@ impl Term {
         Ok(())
     }
 
-    /// Waits for it. `has_daemon`: this process dies of it then.
+    /// Waits for SIGTERM. If `has_daemon`, the signal kills this process.
     pub(super) async fn comes(&mut self, has_daemon: bool) {
         let Some(hears) = &mut self.0 else { return std::future::pending().await };
         // The other end is never closed.

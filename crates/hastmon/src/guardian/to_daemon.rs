@@ -1,4 +1,5 @@
-//! A worker's end of the channel to its main daemon. What the daemon has no room for waits here, so that one that does not listen holds up nothing.
+//! A worker's end of the channel to its daemon. Messages that the daemon cannot accept yet are queued, so that a stuck
+//! daemon blocks nothing.
 
 use std::collections::VecDeque;
 use std::io;
@@ -11,26 +12,27 @@ use hastmon_core::time::Instant;
 
 use crate::ipc::{Channel, FromWorker, Greeting, ToWorker, VERSION};
 
-/// Events that may wait for the daemon to hear them: a few failovers. Beyond that they are in the log alone, and counted.
+/// The maximum number of queued messages, enough for a few failovers. Further events appear only in the log, and are
+/// counted.
 const MAX_UNSENT: usize = 64;
-/// Messages that are read ahead: more than a channel holds.
+/// The maximum number of messages read ahead, more than a channel holds.
 const MAX_READ_AHEAD: usize = 1024;
-/// When the system lacks memory or descriptors, sending is tried again after this time.
+/// The retry delay when the system lacks memory or descriptors.
 const RETRY: Duration = Duration::from_millis(10);
 
-/// A message of the daemon with its descriptors; `None`: the daemon is gone.
+/// A message from the daemon with its descriptors; `None` if the daemon is gone.
 pub(super) type Heard = Option<(ToWorker, Vec<OwnedFd>)>;
 
-/// The main daemon, as seen from here.
+/// The worker's connection to its daemon.
 pub(super) struct Daemon {
-    /// To the daemon; when that is gone, to the last caller.
+    /// The channel to the daemon or, once that is gone, to the latest client.
     channel: Option<Channel>,
     is_gone: bool,
-    /// Read, and not yet acted on.
+    /// Messages that were read but not yet handled.
     heard: VecDeque<Heard>,
-    /// What it has had no room for yet. A daemon that does not listen asks for no accounts, and events are kept only while there are few.
+    /// Messages not yet sent. The queue stays small: a stuck daemon requests no reports, and events are limited.
     unsent: VecDeque<FromWorker>,
-    /// Events that it had no room for and does not know of.
+    /// The number of dropped events that have not yet been reported.
     lost: u64,
 }
 
@@ -43,15 +45,16 @@ impl Daemon {
         self.is_gone
     }
 
-    /// Answers a caller, which may be the next daemon. It takes the place of the caller before: a node has one daemon at a time.
+    /// Greets a client that may be the next daemon. It replaces the previous client, because a node has one daemon at a
+    /// time.
     #[inline(never)]
     pub(super) fn greet(&mut self, caller: Channel, waiting: Option<Waiting>) {
-        // One that has gone may have left a word.
+        // Ignore errors, because a client that has gone may still have left a message.
         let _ = caller.try_send(&Greeting { version: VERSION, waiting: waiting.map(Box::new) });
         self.channel = Some(caller);
     }
 
-    /// Tells of an event, if there is room.
+    /// Queues an event, unless the queue is full.
     pub(super) fn tell_event(&mut self, at: Instant, event: &Event) {
         if self.unsent.len() >= MAX_UNSENT {
             self.lost += 1;
@@ -69,11 +72,11 @@ impl Daemon {
         }
     }
 
-    /// Sends what is unsent, as far as there is room.
+    /// Sends as many queued messages as the channel accepts.
     pub(super) fn say(&mut self) {
         while let (Some(channel), Some(first)) = (&self.channel, self.unsent.front_mut()) {
             match channel.try_send(first).map_err(|error| error.kind()) {
-                // That the daemon is gone is noticed in one place only, where it is listened to.
+                // The loss of the daemon is detected only on the receiving side.
                 Ok(()) | Err(io::ErrorKind::BrokenPipe | io::ErrorKind::ConnectionReset) => {}
                 Err(io::ErrorKind::InvalidInput) if shorten(first) => continue,
                 Err(io::ErrorKind::InvalidInput) => log::error!("a message is too large for the daemon"),
@@ -83,7 +86,7 @@ impl Daemon {
         }
     }
 
-    /// The same, as soon as there is room.
+    /// Sends all queued messages, waiting for the channel if needed.
     pub(super) async fn say_all(&mut self) {
         self.say();
         while let Some(channel) = self.channel.as_ref().filter(|_| !self.unsent.is_empty()) {
@@ -92,7 +95,7 @@ impl Daemon {
         }
     }
 
-    /// Waits until there may be something for [`next`](Self::next). Sends what is unsent meanwhile.
+    /// Waits until [`next`](Self::next) may have a message. Sends queued messages meanwhile.
     pub(super) async fn talk(&mut self) {
         while self.heard.is_empty() {
             let Some(channel) = &self.channel else { return std::future::pending().await };
@@ -103,7 +106,7 @@ impl Daemon {
         }
     }
 
-    /// Reads all that waits, whether the runtime knows of it or not.
+    /// Reads all pending messages, even those that the runtime has not noticed yet.
     #[inline(never)]
     pub(super) fn read_ahead(&mut self) {
         while let Some(channel) = self.channel.as_ref().filter(|_| self.heard.len() < MAX_READ_AHEAD) {
@@ -114,7 +117,7 @@ impl Daemon {
         }
     }
 
-    /// The next of what has been read. A caller counts only when it adopts or dismisses.
+    /// The next message that was read. Messages of a new client count only if they adopt or dismiss the worker.
     pub(super) fn next(&mut self) -> Option<Heard> {
         loop {
             let heard = self.heard.pop_front()?;
@@ -129,7 +132,7 @@ impl Daemon {
         }
     }
 
-    /// The end of the last permit that waits. After this process has stood still, those before it have passed.
+    /// The end of the last permit among the unhandled messages. After a stall, the earlier ones have expired.
     pub(super) fn deadline_ahead(&self) -> Option<Instant> {
         let deadline = |heard: &Heard| match &heard.as_ref()?.0 {
             ToWorker::Deadline(until) => Some(*until),
@@ -156,7 +159,8 @@ async fn room(channel: &Channel) {
     let _ = channel.room().await;
 }
 
-/// Takes a line of output from an account that is too large for a packet: the log has it. Says whether there was one.
+/// Removes one line of output from a report that is too large for a packet; the log still has it. Returns whether there
+/// was one.
 fn shorten(message: &mut FromWorker) -> bool {
     let FromWorker::Dated(_, account) = message else { return false };
     let mut outputs = account

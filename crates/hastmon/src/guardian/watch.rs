@@ -1,4 +1,5 @@
-//! Waits for signs that what a resource is made of is not as `status` has found it. Decides nothing: a sign is news for the worker.
+//! Monitors the parts of a resource for signs that their state differs from the last `status`, and reports such signs
+//! to the worker.
 
 use std::cell::Cell;
 use std::os::fd::OwnedFd;
@@ -21,19 +22,20 @@ use crate::ipc::watched;
 use crate::os::clock;
 use crate::parts;
 
-/// After a sign that meant nothing the next is looked at so much later, and each time at twice that: in a failover hundreds of addresses change.
+/// The first delay after an irrelevant sign; it doubles each time. Hundreds of addresses change in a failover.
 const FIRST_PAUSE: Duration = Duration::from_millis(1);
-/// No loss is seen later than that.
+/// The longest delay, and thus the latest that a loss is noticed.
 const LONGEST_PAUSE: Duration = Duration::from_millis(100);
 
-/// What is watched at the moment.
+/// The monitors that are currently active.
 #[derive(Debug)]
 pub(super) struct Watcher {
     news: News,
     node: String,
     tasks: JoinSet<()>,
     held: Option<Held>,
-    /// `status` has found everything as before after a sign: until then nothing is watched, or one that errs would have it called without end.
+    /// Monitoring is suspended until this time after a false alarm. A faulty monitor would otherwise trigger `status`
+    /// endlessly.
     rests_until: Option<Instant>,
 }
 
@@ -41,7 +43,7 @@ pub(super) struct Watcher {
 struct Held {
     runs: bool,
     enough_for: Duration,
-    /// Nothing has been noticed yet.
+    /// No change has been noticed yet.
     is_quiet: Rc<Cell<bool>>,
 }
 
@@ -50,7 +52,8 @@ impl Watcher {
         Self { news, node, tasks: JoinSet::new(), held: None, rests_until: None }
     }
 
-    /// Watches the resource from now on, which runs or does not, if it does not do so already. Says for how long it need not be looked at.
+    /// Starts monitoring the resource in the state `runs`, unless it is already monitored. Returns how long `status`
+    /// need not be run.
     #[inline(never)]
     pub(super) fn begin(&mut self, resource: &Resource, runs: bool) -> Duration {
         let now = clock::now();
@@ -89,12 +92,12 @@ impl Watcher {
         enough_for
     }
 
-    /// Whether it would be looked at all the time otherwise.
+    /// Whether monitoring is active.
     pub(super) const fn is_watching(&self) -> bool {
         self.held.is_some()
     }
 
-    /// It is about to change.
+    /// Stops monitoring, because the resource is about to change.
     pub(super) fn end(&mut self) {
         self.tasks = JoinSet::new();
         self.held = None;
@@ -111,7 +114,7 @@ impl Watcher {
     }
 }
 
-/// What a script has started is known by its file. Nobody is told when somebody else starts it.
+/// Monitors a script's service through its pidfile. A start by anyone else cannot be detected.
 #[cfg(target_os = "linux")]
 fn of_script(resource: &Resource, runs: bool) -> Watch {
     let path = resource.pidfile.as_ref().filter(|_| runs);
@@ -123,7 +126,7 @@ fn of_script(_: &Resource, _: bool) -> Watch {
     Watch::default()
 }
 
-/// Returns when the part is not as it was, which it may be before the waiting has begun.
+/// Returns when the part has changed, which may have happened before the call.
 async fn lost(descriptor: &AsyncFd<OwnedFd>, interest: Interest, holds: &Holds) {
     let mut pause = FIRST_PAUSE;
     while holds(descriptor.get_ref()) {
@@ -131,7 +134,7 @@ async fn lost(descriptor: &AsyncFd<OwnedFd>, interest: Interest, holds: &Holds) 
         let since = clock::now();
         match descriptor.ready(interest).await {
             Ok(mut ready) => ready.clear_ready(),
-            // Only when this process ends.
+            // This happens only when the process exits.
             Err(_) => std::future::pending().await,
         }
         pause = if clock::now().since(since) > LONGEST_PAUSE { FIRST_PAUSE } else { (pause * 2).min(LONGEST_PAUSE) };
@@ -143,7 +146,7 @@ const fn urgent() -> Interest {
     Interest::PRIORITY
 }
 
-/// No part has such a sign here.
+/// No part uses priority events on this system.
 #[cfg(not(target_os = "linux"))]
 const fn urgent() -> Interest {
     Interest::READABLE

@@ -1,7 +1,8 @@
-//! The history: what the daemon has told, kept in its state directory as a line of JSON for each event. This file has the form of a line and
-//! the names of the files; `writer` appends, `reader` reads, for the daemon's directory may be read while it runs and when it is dead.
+//! The event history, stored in the daemon's state directory as one JSON line per event. This file defines the line
+//! format and the file names. `writer` appends, and `reader` reads, whether or not the daemon is running.
 //!
-//! The files are segments with growing numbers. A line that makes no sense, because power failed in the middle of it, is passed over.
+//! The files are segments with increasing numbers. An invalid line, such as one cut short by a power failure, is
+//! skipped.
 
 pub(crate) mod reader;
 pub(crate) mod show;
@@ -16,41 +17,42 @@ use hastmon_core::event::{Event, Level};
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
-/// The names of the segments begin with this; what follows is a number.
+/// The file name prefix of a segment; its number follows.
 const PREFIX: &str = "history.";
-/// The longest line, in bytes. What a longer one would have said of itself is left out.
+/// The maximum line length, in bytes. A longer event is written without its `detail`.
 const MAX_LINE: usize = 16 << 10;
-/// The longest text of an event in the history, in characters.
+/// The length, in characters, to which the text of an oversized event is cut.
 const MAX_TEXT_CHARS: usize = 2048;
 
-/// An event with all that the daemon knows of it: a line of the history, and what `notify` is told. `E`: the event, or what is left of one that is too long.
+/// An event with its context: one history line, and the data passed to `notify`. `E` is the event, or only its kind if
+/// it is too long.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Record<E = Event> {
-    /// For people and for those who parse it: UTC, by RFC 3339.
+    /// The time in UTC, in RFC 3339 format.
     pub(crate) time: String,
-    /// When: milliseconds since 1970, by the clock of this node.
+    /// Milliseconds since 1970, by this node's clock.
     pub(crate) unix_ms: u64,
-    /// Grows with every event of one run of the daemon, whatever its clock does.
+    /// Increases with every event of one daemon run, even if the clock jumps.
     pub(crate) seq: u64,
-    /// On which node.
+    /// The name of this node.
     pub(crate) node: String,
-    /// Of which resource; of the daemon as a whole without.
+    /// The resource; `None` for an event of the daemon as a whole.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) resource: Option<String>,
     /// The epoch of the lease at that time, as far as this node knew.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) epoch: Option<u64>,
-    /// How much it matters.
+    /// The severity.
     pub(crate) level: Level,
-    /// What: `kind` and `detail`.
+    /// The event, serialized as `kind` and `detail`.
     #[serde(flatten)]
     pub(crate) event: E,
-    /// The words of the log.
+    /// The log message.
     pub(crate) text: String,
 }
 
 impl Record {
-    /// An event of this moment. `unix_ms`: milliseconds since 1970.
+    /// Creates a record. `unix_ms`: milliseconds since 1970.
     pub(crate) fn new(
         unix_ms: u64,
         seq: u64,
@@ -72,7 +74,7 @@ impl Record {
         }
     }
 
-    /// The line, with its end. One that would be too long has no `detail`.
+    /// The JSON line, with its newline. If it would be too long, `detail` is left out.
     pub(crate) fn to_line(&self) -> Vec<u8> {
         let mut line = serde_json::to_vec(self).unwrap_or_default();
         if line.len() >= MAX_LINE {
@@ -94,7 +96,7 @@ impl Record {
     }
 }
 
-/// An event without what makes it long.
+/// An event without its details.
 #[derive(Serialize)]
 struct Brief {
     kind: &'static str,
@@ -105,10 +107,10 @@ fn rfc3339(unix_ms: u64) -> String {
     format!("{time:.3}")
 }
 
-/// What is read of a line: all that every version of this program writes.
+/// The fields read from a history line: those that every version writes.
 #[derive(Debug, Deserialize)]
 pub(crate) struct Line<'a> {
-    /// When: milliseconds since 1970.
+    /// Milliseconds since 1970.
     pub(crate) unix_ms: u64,
     #[serde(borrow)]
     pub(crate) node: Cow<'a, str>,
@@ -125,7 +127,7 @@ pub(crate) struct Line<'a> {
 }
 
 impl<'a> Line<'a> {
-    /// `None`: it is not whole, or something else.
+    /// Parses a line; `None` if it is incomplete or invalid.
     pub(crate) fn read(line: &'a [u8]) -> Option<Self> {
         serde_json::from_slice(line).ok()
     }
@@ -144,10 +146,10 @@ impl Segment {
     }
 }
 
-/// The files of a history, the oldest first.
+/// The segments of a history, oldest first.
 ///
 /// # Errors
-/// The directory cannot be read.
+/// If the directory cannot be read.
 pub(crate) fn segments(directory: &Path) -> io::Result<Vec<Segment>> {
     let mut found = Vec::new();
     for entry in std::fs::read_dir(directory)? {

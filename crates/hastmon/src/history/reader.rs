@@ -1,5 +1,5 @@
-//! Reads the history, from the files themselves: the daemon need not live. In bounded memory, whatever their size; the last events without
-//! reading those before.
+//! Reads the history directly from its files, so the daemon need not be running. Memory use is bounded, and the last
+//! events are found without reading older segments.
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read as _};
@@ -10,17 +10,17 @@ use hastmon_core::event::Level;
 
 use super::{Line, MAX_LINE, Segment, segments};
 
-/// How much is read at once.
+/// The read buffer size, in bytes.
 const BUFFER: usize = 128 << 10;
 
-/// Which events are wanted.
+/// A filter for events.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Wanted {
-    /// Not older than this: milliseconds since 1970.
+    /// The earliest time, in milliseconds since 1970.
     pub(crate) since_ms: Option<u64>,
-    /// Of this resource.
+    /// Only events of this resource.
     pub(crate) resource: Option<String>,
-    /// Of this level, or graver.
+    /// The minimum level.
     pub(crate) level: Option<Level>,
 }
 
@@ -32,34 +32,34 @@ impl Wanted {
     }
 }
 
-/// One that a later version knows is for its readers.
+/// Whether `level` is below `least`. An unknown level from a later version is never filtered out.
 fn is_below(level: &str, least: Level) -> bool {
     Level::ALL.into_iter().any(|known| known < least && known.as_str() == level)
 }
 
-/// What is done with an event: it comes as it stands in the file, and as it is understood. A break ends the reading.
+/// A callback for each event, given the raw line and its parsed form. `Break` stops reading.
 pub(crate) type Take<'a> = dyn FnMut(&[u8], &Line<'_>) -> ControlFlow<()> + 'a;
 
-/// A place in the history.
+/// A cursor in the history.
 #[derive(Debug, Default)]
 pub(crate) struct Reader {
     directory: PathBuf,
     wanted: Wanted,
-    /// The segment that is read, and its number.
+    /// The number and file of the current segment.
     open: Option<(u64, BufReader<File>)>,
-    /// The beginning of a line whose end is not there yet.
+    /// The start of a line whose end has not been read yet.
     line: Vec<u8>,
-    /// The line is longer than any of ours: it is passed over.
+    /// The current line is longer than any that we write, so it is skipped.
     is_too_long: bool,
-    /// Events that are passed over first.
+    /// The number of matching events still to skip.
     skip: u64,
 }
 
 impl Reader {
-    /// Begins at the oldest event that is wanted, or so that `last` events follow.
+    /// Starts at the oldest matching event, or at the `last` most recent ones.
     ///
     /// # Errors
-    /// The directory, or a file in it, cannot be read.
+    /// If the directory or a file in it cannot be read.
     pub(crate) fn new(directory: &Path, wanted: Wanted, last: Option<u64>) -> io::Result<Self> {
         let mut reader = Self { directory: directory.to_path_buf(), wanted, ..Self::default() };
         if let Some(last) = last {
@@ -68,12 +68,12 @@ impl Reader {
         Ok(reader)
     }
 
-    /// Counts from the newest segment back until there are enough.
+    /// Positions the reader before the last `last` events, counting back from the newest segment.
     fn go_to_last(&mut self, last: u64) -> io::Result<()> {
         let mut found: u64 = 0;
         let mut from = None;
         for segment in segments(&self.directory)?.into_iter().rev() {
-            // One at least: what comes from now on follows the last of these.
+            // Open at least one segment, so that later reads continue after its last event.
             if found >= last && from.is_some() {
                 break;
             }
@@ -94,20 +94,20 @@ impl Reader {
         Ok(())
     }
 
-    /// Reads on, to what is now the end; says whether it was broken off.
+    /// Reads up to the current end of the history. Returns `Break` if the callback stopped it.
     ///
     /// # Errors
-    /// The directory, or a file in it, cannot be read.
+    /// If the directory or a file in it cannot be read.
     pub(crate) fn read(&mut self, take: &mut Take<'_>) -> io::Result<ControlFlow<()>> {
         loop {
-            // What follows is looked for first: the segment that is open gets no more then.
+            // Find the next segment first: once it exists, the open one receives no more lines.
             let number = self.open.as_ref().map(|(number, _)| *number);
             let next = self.next_after(number)?;
             if self.read_open(take)?.is_break() {
                 return Ok(ControlFlow::Break(()));
             }
             let Some((number, file)) = next else { return Ok(ControlFlow::Continue(())) };
-            // A line without an end stays without one.
+            // An unfinished last line of a segment will never be completed.
             self.line.clear();
             self.open = Some((number, file));
         }
@@ -115,7 +115,7 @@ impl Reader {
 
     fn next_after(&self, number: Option<u64>) -> io::Result<Option<(u64, BufReader<File>)>> {
         let is_next = |segment: &&Segment| number.is_none_or(|number| segment.number > number);
-        // The oldest may be removed at any moment.
+        // The oldest segment may be removed at any moment.
         for segment in segments(&self.directory)?.iter().filter(is_next) {
             if let Some(file) = open(segment)? {
                 return Ok(Some((segment.number, file)));
@@ -150,7 +150,7 @@ impl Reader {
     }
 }
 
-/// `None`: it is gone.
+/// Opens a segment; `None` if it has been removed.
 fn open(segment: &Segment) -> io::Result<Option<BufReader<File>>> {
     match File::open(&segment.path) {
         Ok(file) => Ok(Some(BufReader::with_capacity(BUFFER, file))),

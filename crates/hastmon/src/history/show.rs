@@ -1,4 +1,4 @@
-//! `hastmonctl history`: events as lines of text, in the words of the log, or as the lines of JSON that they are.
+//! `hastmonctl history`: prints events as log-style text or as their raw JSON lines.
 
 use std::io::{self, Write};
 use std::ops::ControlFlow;
@@ -13,12 +13,12 @@ use super::Line;
 use super::reader::{Reader, Wanted};
 use crate::os::log::{clean, format_line};
 
-/// With `-f`, events are looked for so often: soon enough for who watches, and no work for the machine.
+/// The polling interval for `-f`: responsive, yet cheap.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
-/// How much is written at once.
+/// The output buffer size, in bytes.
 const BUFFER: usize = 64 << 10;
 
-/// What is to be shown, and how.
+/// The options for showing the history.
 #[derive(Debug)]
 pub(crate) struct Show {
     pub(crate) wanted: Wanted,
@@ -27,10 +27,10 @@ pub(crate) struct Show {
     pub(crate) follow: bool,
 }
 
-/// Shows the history in a directory. With `follow` it ends only when nobody reads any more.
+/// Prints the history in a directory. With `follow`, it returns only when the output is closed.
 ///
 /// # Errors
-/// A file cannot be read, or the output cannot be written.
+/// If a file cannot be read or the output cannot be written.
 #[expect(clippy::disallowed_methods, reason = "hastmonctl has no loop that this could hold up")]
 pub(crate) fn show(directory: &Path, show: Show, out: impl Write) -> io::Result<()> {
     let mut reader = Reader::new(directory, show.wanted, show.last)?;
@@ -47,7 +47,7 @@ pub(crate) fn show(directory: &Path, show: Show, out: impl Write) -> io::Result<
             if outcome.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         })?;
         match outcome.and_then(|()| printer.out.flush()) {
-            // Who is gone wanted no more.
+            // A closed pipe is not an error.
             Err(error) if error.kind() == io::ErrorKind::BrokenPipe => return Ok(()),
             Err(error) => return Err(error),
             Ok(()) if !show.follow || end.is_break() => return Ok(()),
@@ -60,7 +60,7 @@ struct Printer<W: Write> {
     out: io::BufWriter<W>,
     zone: TimeZone,
     json: bool,
-    /// A second, and how it is written: many events fall into one.
+    /// The last formatted second, cached because many events share one.
     second: Option<(u64, String)>,
 }
 
@@ -82,7 +82,7 @@ impl<W: Write> Printer<W> {
         self.second = Some((unix_s, second));
         let text = format_line(line.resource.as_deref(), format_args!("{}", line.text));
         let node = clean(&line.node);
-        // In the form of the log.
+        // Format the level as in the log.
         let level: String = line.level.chars().filter(char::is_ascii_alphabetic).collect();
         write!(self.out, "{node} [{}] {text}", level.to_ascii_uppercase())?;
         if let Some(epoch) = line.epoch.filter(|_| !line.text.contains("epoch")) {

@@ -1,34 +1,35 @@
-//! What an operator means by a time: `2h`, `01:30`, `2026-11-23 01:30`, or the whole of RFC 3339. By the clock and the zone of this host.
+//! Parses the time argument of `--since`: `2h`, `01:30`, `2026-11-23 01:30` or a full RFC 3339 timestamp. Uses this
+//! host's clock and time zone.
 
 use jiff::civil::{Date, DateTime, Time};
 use jiff::tz::TimeZone;
 use jiff::{Span, Timestamp, ToSpan as _, Zoned};
 
-/// The forms, for who has used none of them.
+/// The accepted forms, for the error message.
 pub(crate) const FORMS: &str = "30m, 2h, 3d, 01:30, 2026-11-23, \"2026-11-23 01:30\" or 2026-11-23T00:30:00Z";
 
-/// Milliseconds since 1970; `None`: it is no time.
+/// Parses a time into milliseconds since 1970; `None` if it is invalid.
 pub(crate) fn parse(text: &str, now: &Zoned) -> Option<u64> {
     let time = ago(text, now).or_else(|| text.parse::<Timestamp>().ok()).or_else(|| civil(text, now))?;
-    // What lies before 1970 is before everything.
+    // Clamp times before 1970 to 0.
     Some(u64::try_from(time.as_millisecond()).unwrap_or(0))
 }
 
 fn ago(text: &str, now: &Zoned) -> Option<Timestamp> {
     let span: Span = text.parse().ok()?;
-    // `01:30` is a time of day here, and a length of time elsewhere.
+    // jiff would parse `01:30` as a duration, but here it is a time of day.
     (!text.starts_with('-') && !text.contains(':')).then(|| now.checked_sub(span).ok().map(|time| time.timestamp()))?
 }
 
 fn civil(text: &str, now: &Zoned) -> Option<Timestamp> {
     let in_zone = |time: DateTime, zone: &TimeZone| time.to_zoned(zone.clone()).ok();
     let zone = now.time_zone();
-    // Before a date: a text with both is a date as well.
+    // Try date and time first, because such a text also parses as a plain date.
     let time = match (text.contains(':'), text.parse::<Time>(), text.parse::<DateTime>(), text.parse::<Date>()) {
         (true, _, Ok(time), _) => in_zone(time, zone)?,
         (true, Ok(time), ..) => {
             let today = in_zone(now.date().to_datetime(time), zone)?;
-            // At one in the morning, 23:30 was yesterday.
+            // A time of day that is still to come means yesterday: at 01:00, 23:30 was yesterday.
             if today > *now { today.checked_sub(1.day()).ok()? } else { today }
         }
         (false, _, _, Ok(date)) => in_zone(date.at(0, 0, 0, 0), zone)?,
@@ -41,7 +42,7 @@ fn civil(text: &str, now: &Zoned) -> Option<Timestamp> {
 mod tests {
     use super::*;
 
-    /// A place that is never far from London.
+    /// A fixed time in the zone UTC+1.
     fn now() -> Zoned {
         "2026-11-23T01:15:00+01:00[+01:00]".parse().unwrap()
     }

@@ -1,5 +1,6 @@
-//! Appends to the history in a thread of its own, within a bound. Nothing waits for it: what finds the line full is lost, and counted by who
-//! brings it. Nothing is synced: a disk that is busy with votes is not kept from them, and what power takes of the history is the last moments.
+//! Appends to the history in its own thread, within a size limit. Callers never block: if the queue is full, the record
+//! is dropped and the caller counts it. Nothing is synced, so that vote writes are not delayed; a power failure loses
+//! only the latest events.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -15,26 +16,26 @@ use tokio::sync::mpsc::{self, error::TrySendError};
 use super::{MAX_LINE, Record, Segment, segments};
 use crate::os::file::open_own;
 
-/// Records that may wait for the disk: a few hundred bytes each. A restart brings about ten for each resource at once, while this thread
-/// is the last to get the processor.
+/// The queue length, in records of a few hundred bytes. A restart produces about ten per resource at once, and this
+/// thread has the lowest priority.
 const MAX_WAITING: usize = 32 << 10;
-/// A segment is this part of the whole, so that what is removed at once is little,
+/// A segment is the size limit divided by this, so that little is removed at once.
 const SEGMENT_PARTS: u64 = 16;
-/// and no larger than this: the last events are found without reading more.
+/// The usual maximum segment size, so that finding the last events reads little.
 const MAX_SEGMENT: u64 = 1 << 20;
-/// A history of several gigabytes has no more files than this.
+/// The maximum number of segments. A history of several gigabytes gets larger segments instead.
 const MAX_SEGMENTS: u64 = 1024;
-/// At its end the daemon waits so long for what waits to be written.
+/// How long the daemon waits at shutdown for the queue to be written.
 const END_TIME: Duration = Duration::from_secs(1);
-/// The thread needs little.
+/// The thread's stack size; it needs little.
 const STACK: usize = 128 << 10;
 
-/// What has become of the history, told when it changes.
+/// A change in whether the history can be written.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Trouble {
-    /// It cannot be written, and why.
+    /// Writing fails, for this reason.
     Begins(String),
-    /// It is written again.
+    /// Writing works again.
     Ends,
 }
 
@@ -44,29 +45,29 @@ enum Job {
     Limit(u64),
 }
 
-/// The way to the thread.
+/// The handle of the writer thread.
 #[derive(Debug)]
 pub(crate) struct Writer {
     jobs: mpsc::Sender<Job>,
     ended: Receiver<()>,
 }
 
-/// There is no room for another record.
+/// Error: the queue is full.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Full;
 
 impl Writer {
-    /// Starts the thread, for a history in `directory` of `limit` bytes at most; 0: none is written, and one that is there is left alone.
-    /// `tell` is called in it; it says whether it could tell.
+    /// Starts the thread for a history in `directory` of at most `limit` bytes. With 0, nothing is written and an
+    /// existing history is left alone. `tell` is called on that thread and returns whether the report was delivered.
     ///
     /// # Errors
-    /// The system has no thread left.
+    /// If the thread cannot be created.
     pub(crate) fn start(
         directory: PathBuf,
         limit: u64,
         mut tell: impl FnMut(Trouble) -> bool + Send + 'static,
     ) -> io::Result<Self> {
-        // This kind takes memory only for what waits.
+        // This channel allocates memory only for queued items.
         let (jobs, mut waiting) = mpsc::channel(MAX_WAITING);
         let (end, ended) = channel();
         let thread = thread::Builder::new().name("history".to_string()).stack_size(STACK);
@@ -79,7 +80,7 @@ impl Writer {
                     Job::Limit(limit) => history.limit = limit,
                     Job::Record(record) => {
                         let trouble = history.append(&record.to_line()).err().map(|error| history.in_words(&error));
-                        // A disk that is full says so once, not at every event.
+                        // Report a full disk once, not at every event.
                         let news = match (&told, &trouble) {
                             (None, Some(why)) => Some(Trouble::Begins(why.clone())),
                             (Some(_), None) => Some(Trouble::Ends),
@@ -96,27 +97,27 @@ impl Writer {
         Ok(Self { jobs, ended })
     }
 
-    /// Has a record written.
+    /// Queues a record for writing.
     ///
     /// # Errors
-    /// [`Full`]: it is lost.
+    /// [`Full`] if the queue is full. The record is lost.
     pub(crate) fn push(&self, record: Record) -> Result<(), Full> {
         self.jobs.try_send(Job::Record(Box::new(record))).map_err(|_| Full)
     }
 
-    /// From now on the history has another limit. Says whether that is taken note of.
+    /// Changes the size limit. Returns `false` if the queue is full.
     pub(crate) fn limit(&self, bytes: u64) -> bool {
         !matches!(self.jobs.try_send(Job::Limit(bytes)), Err(TrySendError::Full(_)))
     }
 
-    /// Waits until what waits is written, but not for long.
+    /// Waits briefly for the queued records to be written.
     pub(crate) fn end(self, at_most: Duration) {
         drop(self.jobs);
         let _ = self.ended.recv_timeout(END_TIME.min(at_most));
     }
 }
 
-/// The files.
+/// The segment files of a history.
 struct History {
     directory: PathBuf,
     limit: u64,
@@ -128,7 +129,7 @@ struct Open {
     segment: Segment,
     file: File,
     size: u64,
-    /// The last line has no end: power has failed, or the disk was full.
+    /// The last line has no newline, after a power failure or a full disk.
     is_torn: bool,
 }
 
@@ -154,11 +155,11 @@ impl History {
         };
         if open.size > 0 && open.size.saturating_add(length) > most {
             open = Open::create(Segment::new(&self.directory, open.segment.number.saturating_add(1)))?;
-            // With this one, which will grow to its size.
+            // Leave space for the new segment to grow to its full size.
             self.prune(self.limit.saturating_sub(most))?;
         }
         let written = open.write(line);
-        // One that is gone from the directory, or was read-only for a while, is opened anew.
+        // After a write error, reopen the segment next time: it may have been removed, or been read-only for a while.
         self.open = written.is_ok().then_some(open);
         written
     }
@@ -168,7 +169,7 @@ impl History {
         Open::create(last.unwrap_or_else(|| Segment::new(&self.directory, 1)))
     }
 
-    /// Removes the oldest segments until all together take this much at most.
+    /// Removes the oldest segments until the total size is at most `most` bytes.
     fn prune(&self, most: u64) -> io::Result<()> {
         let all = segments(&self.directory)?;
         let size = |segment: &Segment| fs::symlink_metadata(&segment.path).map_or(0, |file| file.len());
@@ -194,7 +195,7 @@ impl History {
 }
 
 impl Open {
-    /// Opens a segment to append to it; makes it where it is not there.
+    /// Opens a segment for appending, and creates it if needed.
     fn create(segment: Segment) -> io::Result<Self> {
         let file = open_own(&segment.path, OFlags::RDWR | OFlags::CREATE | OFlags::APPEND)?;
         let size = file.metadata()?.len();
@@ -305,7 +306,7 @@ mod tests {
         }
         let trouble = told.recv_timeout(Duration::from_secs(60)).unwrap();
         assert!(matches!(&trouble, Trouble::Begins(why) if why.contains("No such file")), "{trouble:?}");
-        // Those that wait still are in vain, or not.
+        // The records that are still queued may or may not be written.
         fs::create_dir(&place).unwrap();
         writer.push(record(5)).unwrap();
         assert_eq!(told.recv_timeout(Duration::from_secs(60)), Ok(Trouble::Ends));
@@ -320,7 +321,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let (hold, held) = channel::<()>();
         let held = Mutex::new(held);
-        // The first trouble holds the thread.
+        // The first error report blocks the writer thread.
         let writer =
             Writer::start(directory.path().join("none"), 1 << 20, move |_| held.lock().unwrap().recv().is_ok())
                 .unwrap();

@@ -1,17 +1,18 @@
-//! A manual page as plain text: as much of mdoc(7) as our pages use. What it does not know is an error of the page, and a test finds it.
+//! Renders a manual page as plain text. Supports the subset of mdoc(7) that our pages use; a test fails if a page uses
+//! any other macro.
 
 use std::fmt::Write as _;
 
 use crate::text::wrap;
 
-/// Columns of a line of running text.
+/// The width of running text, in columns.
 const WIDTH: usize = 78;
-/// Columns before the text of a section, and before what is set off in it.
+/// The indentation of section text, and of displays within it.
 const INDENT: usize = 4;
-/// Between a tag and its text, at least.
+/// The minimum space between a list tag and its text.
 const GAP: usize = 2;
 
-/// A piece of a line, and whether a space comes before and after it.
+/// A piece of a line, and whether it joins its neighbours without a space.
 #[derive(Clone, Debug)]
 struct Piece {
     text: String,
@@ -39,7 +40,7 @@ enum Mark {
 struct List {
     mark: Mark,
     is_compact: bool,
-    /// Columns before the items, and before their text.
+    /// The indentation outside of the list.
     outer: usize,
 }
 
@@ -47,27 +48,27 @@ struct List {
 struct Page {
     name: String,
     text: String,
-    /// What has come of the paragraph.
+    /// The pieces of the current paragraph.
     pieces: Vec<Piece>,
     indent: usize,
     lists: Vec<List>,
-    /// Before the first line of the next paragraph, in place of its indentation: the mark of an item.
+    /// The list item marker that replaces the indentation of the next line.
     mark: Option<String>,
-    /// The indentations outside of blocks that are set off; some of them keep their lines.
+    /// For each open display: the indentation and the `keeps_lines` value to restore.
     displays: Vec<(usize, bool)>,
     keeps_lines: bool,
     in_synopsis: bool,
     unknown: Vec<String>,
 }
 
-/// The page as text, and the macros that are not known here.
+/// Returns the page as text, and the unknown macros in it.
 pub(super) fn render(source: &str) -> (String, Vec<String>) {
     let mut page = Page::default();
     let mut lines = source.lines();
     while let Some(line) = lines.next() {
         match line.strip_prefix('.') {
             Some(comment) if comment.starts_with("\\\"") => {}
-            // The head of an item, on lines of its own.
+            // An item head that spans several lines.
             Some("It Xo") => {
                 let head = lines.by_ref().take_while(|line| *line != ".Xc");
                 page.item(&head.flat_map(|line| words(line.trim_start_matches('.'))).collect::<Vec<_>>());
@@ -126,7 +127,7 @@ impl Page {
 
     fn running(&mut self, words: &[String]) {
         if self.name.is_empty() {
-            // The first name on a page is that of the page.
+            // The first name on a page is the page's own name.
             self.name = words.get(1).cloned().unwrap_or_default();
         }
         let pieces = self.inline(words);
@@ -191,14 +192,14 @@ impl Page {
         self.indent = outer + width;
     }
 
-    /// An empty line, unless there is one.
+    /// Adds an empty line, unless there already is one.
     fn blank(&mut self) {
         if self.mark.is_none() && !self.text.is_empty() && !self.text.ends_with("\n\n") {
             self.text.push('\n');
         }
     }
 
-    /// A line as it is.
+    /// Adds a line without wrapping it.
     fn line(&mut self, line: &str) {
         let indent = self.indent;
         let start = self.mark.take().unwrap_or_default();
@@ -215,7 +216,7 @@ impl Page {
         }
     }
 
-    /// Macros within a line, and what stands between them.
+    /// Renders the inline macros and text of a line.
     fn inline(&mut self, words: &[String]) -> Vec<Piece> {
         let mut pieces: Vec<Piece> = Vec::new();
         let mut rest = words;
@@ -225,7 +226,7 @@ impl Page {
                 "No" | "Ta" => {}
                 "Ns" => pieces.last_mut().into_iter().for_each(|last| last.joins_next = true),
                 "Op" | "Pq" | "Dq" | "Ql" => {
-                    // To the end of the line, but for what closes the sentence.
+                    // These macros enclose the rest of the line, except trailing punctuation.
                     let end = rest.iter().rposition(|word| !closes(word)).map_or(0, |last| last + 1);
                     let (inside, outside) = rest.split_at(end);
                     let (open, close) = match word.as_str() {
@@ -262,7 +263,7 @@ impl Page {
         pieces
     }
 
-    /// The words of one macro.
+    /// Renders the arguments of one macro.
     fn styled(&self, name: &str, words: &[String]) -> Vec<Piece> {
         let words: Vec<String> = words.iter().map(|word| unescape(word)).collect();
         match (name, words.as_slice()) {
@@ -292,7 +293,7 @@ fn joined(pieces: &[Piece]) -> String {
     text
 }
 
-/// On the line of a macro, a word like this is one, too, whether it is known here or not.
+/// Whether a word on a macro line has the form of a macro, known or not.
 fn is_macro(word: &str) -> bool {
     matches!(word.as_bytes(), [b'A'..=b'Z', b'a'..=b'z'])
 }
@@ -301,7 +302,7 @@ fn closes(word: &str) -> bool {
     matches!(word, "." | "," | ":" | ";" | ")" | "]" | "?" | "!")
 }
 
-/// The words of a line; those in quotes are one.
+/// Splits a line into words; a quoted string is one word.
 fn words(line: &str) -> Vec<String> {
     let mut words = Vec::new();
     let mut rest = line.trim();
@@ -316,7 +317,7 @@ fn words(line: &str) -> Vec<String> {
     words
 }
 
-/// Characters that have a name in troff.
+/// Replaces troff escapes with their characters.
 fn unescape(text: &str) -> String {
     let mut plain = String::new();
     let mut rest = text;
@@ -325,7 +326,7 @@ fn unescape(text: &str) -> String {
         let mut characters = after.chars();
         match characters.next() {
             Some('e') => plain.push('\\'),
-            // Nothing: it keeps what follows from being taken for a macro or the end of a sentence.
+            // `\&` prints nothing. It keeps the following text from being read as a macro or the end of a sentence.
             Some('&') | None => {}
             Some('(') => {
                 let name: String = characters.by_ref().take(2).collect();

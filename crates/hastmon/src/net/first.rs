@@ -1,5 +1,5 @@
-//! Of several addresses of one name the first that answers ("happy eyeballs", RFC 8305): a firewall that swallows what is sent to one of them holds up no
-//! other. Decides in which order and when they are tried; connects nothing itself.
+//! Connects to the first address of a name that answers ("happy eyeballs", RFC 8305), so that a firewall that drops
+//! packets to one address blocks no other. Decides only the order and timing of the attempts.
 
 use std::future::{pending, poll_fn};
 use std::io;
@@ -8,16 +8,17 @@ use std::pin::Pin;
 use std::task::Poll;
 use std::time::Duration;
 
-/// Each address is tried so long after the one before it, which goes on meanwhile, or at once when that one fails. Nodes of a cluster answer earlier, and the
-/// shortest `timeout` that anybody uses leaves room for some of them.
+/// The delay before the next address is tried in parallel; after a failure it is tried at once. Cluster nodes answer
+/// sooner, and the shortest usual `timeout` allows several attempts.
 const HEAD_START: Duration = Duration::from_millis(50);
-/// When nobody listens at one of them, the others have so long to prove that somebody does there. After that it is better to say so, and to call again: hastmon
-/// may be starting on that host.
+/// After one address has refused, the others get this long to succeed. Then it is better to report the refusal and
+/// retry, because hastmon may be starting on that host.
 const AFTER_REFUSAL: Duration = Duration::from_millis(500);
-/// More are not tried: a node has an address or two in each network.
+/// The maximum number of addresses tried. A node has one or two in each network.
 const MAX_TRIED: usize = 16;
 
-/// The order in which addresses are tried: both versions of IP take turns, because a network that loses one loses all of that version.
+/// Orders the addresses so that IPv4 and IPv6 alternate, because a network that drops one address usually drops the
+/// whole IP version.
 pub(super) fn in_turns(ips: impl IntoIterator<Item = IpAddr>) -> Vec<IpAddr> {
     let ips: Vec<IpAddr> = ips.into_iter().collect();
     let begins = ips.first().is_some_and(IpAddr::is_ipv4);
@@ -34,7 +35,7 @@ pub(super) fn in_turns(ips: impl IntoIterator<Item = IpAddr>) -> Vec<IpAddr> {
     ordered
 }
 
-/// What the first of these calls brings that succeeds; the others are given up. `None`: there are none.
+/// Returns the result of the first attempt that succeeds, and cancels the others. `None` if there are no attempts.
 pub(super) async fn first<T, F>(calls: impl IntoIterator<Item = F>) -> Option<io::Result<T>>
 where
     F: Future<Output = io::Result<T>>,
@@ -57,7 +58,8 @@ where
             biased;
             ended = any(&mut running) => match ended {
                 Ok(answer) => return Some(Ok(answer)),
-                // That hastmon does not run there says more than that a network is missing.
+                // A refusal, meaning that hastmon is not running there, is more informative than an unreachable
+                // network.
                 Err(error) => why = Some(why.filter(is_refused).unwrap_or(error)),
             },
             () = pause(patience) => if is_last_chance { return why.map(Err) },
@@ -69,7 +71,7 @@ fn is_refused(error: &io::Error) -> bool {
     error.kind() == io::ErrorKind::ConnectionRefused
 }
 
-/// The first that ends; it is taken out.
+/// Waits for the first future to finish, and removes it.
 async fn any<F: Future>(running: &mut Vec<Pin<Box<F>>>) -> F::Output {
     poll_fn(|context| {
         for at in 0..running.len() {
@@ -95,10 +97,10 @@ mod tests {
     use super::*;
     use std::cell::RefCell;
 
-    /// Long enough for a busy machine; nothing waits for it that goes well.
+    /// The test timeout, long enough for a busy host. A passing test never waits for it.
     const PATIENCE: Duration = Duration::from_secs(60);
 
-    /// What becomes of a call.
+    /// How an address responds to a connection attempt.
     #[derive(Clone, Copy)]
     enum Net {
         Answers,
@@ -107,7 +109,7 @@ mod tests {
         IsMissing,
     }
 
-    /// What comes of calls to such addresses, and how many were made.
+    /// The result of connecting to these addresses, and the number of attempts made.
     fn call(nets: &[Net]) -> (Option<Result<usize, io::ErrorKind>>, usize) {
         let made = RefCell::new(0);
         let calls = nets.iter().enumerate().map(|(at, net)| {

@@ -1,10 +1,10 @@
-//! Wakes a loop at a moment of the clock that all decisions use (`clock.rs`). Decides nothing.
+//! Wakes a loop at a given time of the clock that all decisions use (`clock.rs`).
 //!
-//! No timer runs on that clock: those of the system are slewed, by up to 8.3 %. So they are set a tenth short, and the clock is looked at again
-//! ([`look_after`]).
+//! No timer runs on that clock, and the system's timers are slewed by up to 8.3 %. They are therefore set a tenth
+//! short, and the clock is then checked again ([`look_after`]).
 //!
-//! The runtime's own timers wake a process twice in a second of sleep, to the millisecond, and stand still while the machine sleeps. That is
-//! good enough for time limits, and where there is nothing better.
+//! The runtime's own timers wake a process twice for a second of sleep, have millisecond resolution, and stop during
+//! suspend. That is good enough for timeouts, and as a fallback.
 
 use std::io;
 
@@ -15,7 +15,7 @@ pub use self::system::Alarm;
 pub(super) use self::system::timespec;
 use crate::os::clock;
 
-/// Sleeps until a deadline by the runtime's timers; for ever without one.
+/// Sleeps until `deadline` using the runtime's timers, or forever without one.
 pub async fn sleep_until(deadline: Option<Instant>) {
     let Some(deadline) = deadline else { return std::future::pending().await };
     loop {
@@ -44,21 +44,23 @@ mod system {
     /// One alarm of this process.
     #[derive(Debug)]
     pub struct Alarm {
-        /// The runtime has no safe name for a timer: its pipe waits until there is something to read, and reads it.
+        /// The timerfd, wrapped as a pipe because the runtime has no safe type for a timer.
         timer: pipe::Receiver,
         set: Option<Instant>,
     }
 
     impl Alarm {
+        /// Creates an alarm.
+        ///
         /// # Errors
-        /// The system has no more descriptors.
+        /// Fails if the system has no free descriptor.
         pub fn new() -> io::Result<Self> {
             let flags = TimerfdFlags::CLOEXEC | TimerfdFlags::NONBLOCK;
             let timer = timerfd_create(TimerfdClockId::Boottime, flags)?;
             Ok(Self { timer: pipe::Receiver::from_owned_fd_unchecked(timer)?, set: None })
         }
 
-        /// Waits until `deadline`; without one for ever. When this is cancelled and another deadline is given, only that one counts.
+        /// Waits until `deadline`, or forever without one. After a cancellation, only the new deadline counts.
         pub async fn until(&mut self, deadline: Option<Instant>) {
             if let Err(error) = self.ring(deadline).await {
                 log::error!("cannot set a timer of the system: {error}; going on with those of the runtime");
@@ -72,7 +74,7 @@ mod system {
                 self.wind(deadline)?;
             }
             loop {
-                // Longer than what comes, so that the runtime sees that nothing is left.
+                // The buffer is larger than the data, so that the runtime sees that nothing is left.
                 let _size = self.timer.read(&mut [0; 2 * size_of::<u64>()]).await?;
                 self.set = None;
                 if deadline.is_none_or(|at| clock::now() >= at) {
@@ -82,7 +84,7 @@ mod system {
             }
         }
 
-        /// Sets the timer for the next look at the clock.
+        /// Sets the timer for the next check of the clock.
         fn wind(&mut self, deadline: Option<Instant>) -> io::Result<()> {
             let value = deadline.map_or(NEVER, |at| timespec(look_after(at.since(clock::now()))));
             let times = Itimerspec { it_interval: NEVER, it_value: value };
@@ -108,13 +110,15 @@ mod system {
     pub struct Alarm;
 
     impl Alarm {
+        /// Creates an alarm.
+        ///
         /// # Errors
-        /// None.
+        /// Never fails.
         pub const fn new() -> io::Result<Self> {
             Ok(Self)
         }
 
-        /// Waits until `deadline`; without one for ever. When this is cancelled and another deadline is given, only that one counts.
+        /// Waits until `deadline`, or forever without one. After a cancellation, only the new deadline counts.
         pub async fn until(&mut self, deadline: Option<Instant>) {
             super::sleep_until(deadline).await;
         }
@@ -140,7 +144,7 @@ mod tests {
                 alarm.until(Some(deadline)).await;
                 assert!(clock::now() >= deadline);
             }
-            // One that is long over, and the same once more.
+            // A deadline that has long passed, twice.
             for _ in 0..2 {
                 alarm.until(Some(Instant::from_nanos(0))).await;
             }
@@ -157,7 +161,7 @@ mod tests {
                 () = alarm.until(Some(soon)) => panic!("it was not its time"),
                 () = std::future::ready(()) => {}
             }
-            // It rings unheard.
+            // Let the first deadline pass while nothing waits for it.
             while clock::now() <= soon {}
             alarm.until(Some(later)).await;
             assert!(clock::now() >= later);

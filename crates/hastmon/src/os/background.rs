@@ -1,11 +1,12 @@
-//! The way to the background, without fork: the command that was typed starts the same program again with the same arguments in a session
-//! of its own, waits until that one is ready, and passes on how it went. Errors of the start thus reach the terminal and the exit code.
+//! Moves the daemon to the background without fork. The typed command starts the same program with the same arguments
+//! in a new session, waits until it is ready, and passes on the result. Startup errors thus reach the terminal and the
+//! exit code.
 //!
-//! The child recognizes itself by its stdin: one end of a socket pair in which a fixed greeting waits. Nothing shows in its arguments
-//! (`ps` shows the command as it was typed) and nothing in its environment, so nothing of it reaches workers and hooks.
+//! The child recognizes itself by its stdin, which is a socket that holds a fixed greeting. Nothing shows in its
+//! arguments or its environment, so `ps` shows the command as typed, and workers and hooks inherit nothing.
 //!
-//! The umask is left as it is: hooks create files under it, as they did with 0.3. What must be private (pidfile, control socket) is created
-//! with its mode, whatever the umask.
+//! The umask is unchanged, because hooks create files under it as they did with 0.3. Private files (pidfile, control
+//! socket) are created with an explicit mode.
 
 use std::ffi::OsString;
 use std::fs::File;
@@ -22,26 +23,27 @@ use rustix::stdio::{dup2_stderr, dup2_stdin, dup2_stdout};
 
 use crate::os::{log as log_sink, process, sysexits};
 
-/// What waits in the stdin of the child. Long and odd enough that no other stdin begins with it.
+/// The greeting in the child's stdin. It is long and unusual enough that no other stdin starts with it.
 const GREETING: &[u8; 32] = b"hastmon: go to the background.\0\n";
 
 /// What the child answers once it is ready.
 const READY: &[u8; 1] = b"R";
 
-/// In the environment of a daemon that is started again: how many before it have died soon after their start. What it starts does not get it.
+/// The environment variable that tells a restarted daemon how many predecessors died soon after their start. Its
+/// children do not inherit it.
 pub const DEATHS: &str = "HASTMON_DEATHS";
 
 const DEV_NULL: &str = "/dev/null";
 
-/// Starts this program again in the background, with the arguments that this process was given, and waits until it is ready.
-/// The exit code is 0 then, else that of the failed child. To be run by the command that the administrator typed; errors are logged.
+/// Starts this program again in the background with the same arguments, and waits until it is ready. Returns 0 then, or
+/// the exit code of the failed child. Errors are logged. Call it from the command that the administrator typed.
 pub fn detach_parent() -> ExitCode {
     let mut args = std::env::args_os();
     let name = args.next().unwrap_or_else(|| OsString::from("hastmon"));
     ExitCode::from(start(&name, args, None))
 }
 
-/// The same with this name, these arguments and [`DEATHS`]; the exit code of the command.
+/// Like `detach_parent`, with the given name, arguments and [`DEATHS`]. Returns the exit code.
 pub fn start(name: &OsString, args: impl Iterator<Item = OsString>, deaths: Option<u32>) -> u8 {
     match process::self_program().and_then(|program| start_and_wait(&program, name, args, deaths)) {
         Ok(None) => sysexits::OK,
@@ -55,7 +57,7 @@ pub fn start(name: &OsString, args: impl Iterator<Item = OsString>, deaths: Opti
     }
 }
 
-/// Returns when it is ready; or how it has ended before.
+/// Returns `None` once the child is ready, or its status if it exited before that.
 fn start_and_wait(
     program: &Path,
     name: &OsString,
@@ -63,7 +65,7 @@ fn start_and_wait(
     deaths: Option<u32>,
 ) -> io::Result<Option<ExitStatus>> {
     let (mut ours, theirs) = UnixStream::pair()?;
-    // Fits into the socket's buffer: it does not wait for a reader.
+    // The greeting fits into the socket's buffer, so this does not block.
     ours.write_all(GREETING)?;
     let mut child = super::heap::as_usual(&mut Command::new(program))
         .arg0(name)
@@ -71,7 +73,7 @@ fn start_and_wait(
         .envs(deaths.map(|deaths| (DEATHS, deaths.to_string())))
         .stdin(Stdio::from(OwnedFd::from(theirs)))
         .spawn()?;
-    // The command, and with it our copy of the child's end, is gone: the end of the child is the end of the stream.
+    // Our copy of the child's end was dropped with the command, so the child's exit ends the stream.
     let mut answer = [0; READY.len()];
     if ours.read_exact(&mut answer).is_ok() && answer == *READY {
         return Ok(None);
@@ -95,8 +97,8 @@ pub fn is_detached_child() -> bool {
     peeked.is_ok() && buffer == *GREETING
 }
 
-/// The duty of a process in the background to tell the command that started it when it is ready. Until then stdout and stderr are still
-/// those of the terminal.
+/// A background process's obligation to tell its parent when it is ready. Until then, stdout and stderr are still the
+/// terminal's.
 #[derive(Debug)]
 #[must_use = "the command that started us waits for it"]
 pub struct Readiness {
@@ -104,11 +106,11 @@ pub struct Readiness {
 }
 
 impl Readiness {
-    /// When this process was started by [`detach_parent`]: leaves the session of the terminal, so that ^C and a hangup no longer reach it,
-    /// and gives up its stdin. `None` when it was not, and in all calls but the first. To be called before any thread is started.
+    /// If this process was started by [`detach_parent`], leaves the terminal's session and closes its stdin. Returns
+    /// `None` otherwise, and in all calls but the first. Call it before any thread is started.
     ///
     /// # Errors
-    /// The system refuses; the process cannot go to the background.
+    /// Fails if a system call for going to the background fails.
     pub fn take() -> io::Result<Option<Self>> {
         if !is_detached_child() {
             return Ok(None);
@@ -120,11 +122,12 @@ impl Readiness {
         Ok(Some(Self { parent }))
     }
 
-    /// Ends the start: the directory becomes `/`, lines go to the system's log, stdout and stderr to `/dev/null`, and the command that
-    /// started us exits with 0. Relative paths must have been made absolute before.
+    /// Completes the startup: changes to `/`, logs to syslog, redirects stdout and stderr to `/dev/null`, and lets the
+    /// parent exit with 0. Relative paths must have been made absolute before.
     ///
     /// # Errors
-    /// `/dev/null` cannot be opened, or the command that started us is gone: the administrator has stopped it, and means us to end too.
+    /// Fails if `/dev/null` cannot be opened, or if the parent is gone. In that case the administrator has stopped it,
+    /// and this process should exit too.
     pub fn ready(mut self) -> io::Result<()> {
         let null = File::options().read(true).write(true).open(DEV_NULL)?;
         std::env::set_current_dir("/")?;
@@ -227,7 +230,7 @@ mod tests {
     fn the_command_exits_with_0_once_the_child_is_ready() {
         let directory = tempfile::tempdir().unwrap();
         let report = directory.path().join("report");
-        // Reads to the end of stdout and stderr: it returns only because the child has let go of both.
+        // This reads stdout and stderr to their end, so it returns only because the child has closed both.
         let output = run_helper(report.to_str().unwrap());
         assert!(output.status.success(), "{output:?}");
         assert!(stderr_of(&output).contains("starting\n"), "stderr is the terminal's until the child is ready");

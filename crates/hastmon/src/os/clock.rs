@@ -9,7 +9,7 @@ use rustix::time::{ClockId, clock_gettime};
 /// Nanoseconds in a second.
 const NS_PER_S: u64 = 1_000_000_000;
 
-/// The moment now, on a clock that no one can set or slew and that is the same for all processes of this host.
+/// The current time, on a clock that cannot be set or slewed and is the same for all processes of this host.
 pub fn now() -> Instant {
     Instant::from_nanos(system::now(read))
 }
@@ -23,23 +23,24 @@ fn read(clock: ClockId) -> u64 {
     s.saturating_mul(NS_PER_S).saturating_add(ns)
 }
 
-/// Linux has no clock for this. `CLOCK_BOOTTIME` counts while the machine sleeps, but chronyd and its like slew it, as `CLOCK_MONOTONIC`, by up to
-/// 8.3 %: far more than the lease allows for. `CLOCK_MONOTONIC_RAW` is the hardware's own pace, and stands still in sleep. So the time slept is
-/// added to it: the difference of the other two, which are slewed alike.
+/// Linux has no suitable clock. `CLOCK_BOOTTIME` counts during suspend, but like `CLOCK_MONOTONIC` it is slewed by
+/// chronyd and others by up to 8.3 %, far more than the lease allows. `CLOCK_MONOTONIC_RAW` is not slewed, but stops
+/// during suspend. The time spent suspended is therefore added to it. That time is the difference of the other two
+/// clocks, which are slewed equally.
 #[cfg(target_os = "linux")]
 mod system {
     use std::sync::atomic::{AtomicI64, Ordering};
 
     use super::ClockId;
 
-    /// The time slept as it was found last; none yet.
+    /// The last measured time spent suspended; `i64::MIN` before the first measurement.
     static SLEPT: AtomicI64 = AtomicI64::new(i64::MIN);
-    /// The clocks cannot be read at once. A difference from the last time that is smaller than this is that, and no sleep: what a process knows of
-    /// the time slept stays the same to the nanosecond, and its clock never goes back.
+    /// A smaller change of the suspended time is measurement noise, because the clocks cannot be read at once. Ignoring
+    /// it keeps the value constant, so that the clock never goes back.
     const LEAST_SLEEP_NS: i64 = 500_000;
-    /// Two readings with less than this between them tell the time slept well enough.
+    /// Two readings that are closer than this measure the suspended time precisely enough.
     const NEAR_NS: i64 = 2_000;
-    /// Tries to get such a pair. A process that is interrupted in all of them takes the nearest.
+    /// The number of attempts to get such a pair. If all are interrupted, the closest pair is used.
     const TRIES: usize = 8;
 
     pub(super) fn now(read: impl Fn(ClockId) -> u64) -> u64 {
@@ -49,18 +50,20 @@ mod system {
         if slept != known {
             SLEPT.store(slept, Ordering::Relaxed);
         }
-        // After the time slept: a sleep between the two readings is not counted yet, as if this had been asked before it.
+        // Read this clock last. A suspend between the two readings is then not counted yet, as if the call had come
+        // before it.
         read(ClockId::MonotonicRaw).saturating_add_signed(slept)
     }
 
-    /// How long the machine has slept since its boot. In a time namespace it may be less than nothing: the sum is right.
+    /// How long the host has been suspended since boot. In a time namespace this may be negative, but the sum is
+    /// correct.
     fn slept(read: impl Fn(ClockId) -> u64) -> i64 {
         let mut nearest = (i64::MAX, 0);
         for _ in 0..TRIES {
             let before = read(ClockId::Monotonic);
             let with_sleep = read(ClockId::Boottime);
             let between = read(ClockId::Monotonic).saturating_sub(before).cast_signed();
-            // In the middle of the two.
+            // Compare with the midpoint of the two monotonic readings.
             let slept = with_sleep.cast_signed().saturating_sub(before.cast_signed()).saturating_sub(between / 2);
             nearest = nearest.min((between, slept));
             if between < NEAR_NS {
@@ -76,11 +79,11 @@ mod system {
 
         use super::*;
 
-        /// The clocks of a kernel, in nanoseconds. Each reading takes a while.
+        /// Simulated kernel clocks, in nanoseconds. Each reading takes some time.
         struct Kernel {
             awake: Cell<u64>,
             asleep: Cell<u64>,
-            /// After so many readings the machine sleeps for an hour.
+            /// The host is suspended for an hour after this many readings.
             sleeps_after: Cell<u32>,
         }
 
@@ -88,7 +91,7 @@ mod system {
         const READING: u64 = 40;
 
         impl Kernel {
-            /// `slewed`: what chronyd has made of a nanosecond, in thousandths.
+            /// `slewed` is the rate of the slewed clocks, in thousandths.
             fn read(&self, clock: ClockId, slewed: u64) -> u64 {
                 self.awake.set(self.awake.get() + READING);
                 self.sleeps_after.set(self.sleeps_after.get().saturating_sub(1));
@@ -105,7 +108,7 @@ mod system {
             }
         }
 
-        /// One test: the time slept is known to the whole process.
+        /// This must be a single test, because the suspended time is global to the process.
         #[test]
         fn it_goes_at_the_hardwares_pace_counts_sleep_and_never_goes_back() {
             for slewed in [917, 1000, 1083] {
@@ -117,7 +120,7 @@ mod system {
                     kernel.awake.set(kernel.awake.get() + HOUR);
                     let awake = now() - start;
                     assert!(awake.abs_diff(HOUR) < 1_000, "{slewed}: {awake}");
-                    // It falls asleep between any two readings of the clocks.
+                    // Suspend the host between any two clock readings.
                     kernel.sleeps_after.set(sleeps_after);
                     let mut last = now();
                     for _ in 0..10 {
@@ -133,9 +136,9 @@ mod system {
     }
 }
 
-/// FreeBSD has no clock that is not slewed, but ntpd and chronyd slew by 0.55 % at most there (`adjtime`), and none that is sure to count through
-/// sleep. `CLOCK_MONOTONIC` is the one that its developers mean to (`CLOCK_BOOTTIME` is its alias there, and `CLOCK_UPTIME` the one that is to
-/// stand still), so a kernel that learns it needs no change here.
+/// FreeBSD has no unslewed clock, but ntpd and chronyd slew by at most 0.55 % there (`adjtime`). It also has no clock
+/// that is certain to count during suspend. Its developers intend `CLOCK_MONOTONIC` to (`CLOCK_BOOTTIME` is an alias,
+/// and `CLOCK_UPTIME` is meant to stop), so no change is needed here once the kernel does.
 #[cfg(not(target_os = "linux"))]
 mod system {
     use super::ClockId;
@@ -145,12 +148,14 @@ mod system {
     }
 }
 
-/// Seconds since 1970, as anyone may have set them: for the signatures of protocol 0 alone, no decision rests on it. 0 before 1970.
+/// Wall-clock seconds since 1970, or 0 before that. Anyone may have set this clock, so it is used for protocol 0
+/// signatures and records, not for lease decisions.
 pub fn unix_time_s() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs())
 }
 
-/// Milliseconds since 1970 at a moment of the past, as the clock of the host says now: for those who read what happened, no decision rests on it.
+/// The wall-clock time of a past instant, in milliseconds since 1970, by the host's current clock. It is only for
+/// display.
 pub fn unix_time_ms(at: Instant) -> u64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     u64::try_from(since.saturating_sub(now().since(at)).as_millis()).unwrap_or(u64::MAX)

@@ -1,4 +1,4 @@
-//! Opens the files that processes of hastmon keep for each other.
+//! Opens the files that hastmon's processes share with each other.
 
 use std::fs::File;
 use std::os::unix::fs::MetadataExt as _;
@@ -10,21 +10,21 @@ use rustix::io::Errno;
 /// The bits of a mode that let others than the owner write.
 const OTHERS_WRITE: u32 = 0o022;
 
-/// Opens a file; one that this makes is for its owner alone. Never follows a link in the last place, and never waits: a pipe or a terminal of that name is
-/// opened without any effect.
+/// Opens a file, creating it as private if requested. Never follows a link in the last path component and never blocks,
+/// so a pipe or terminal at that path has no effect.
 ///
 /// # Errors
-/// The system refuses.
+/// Fails if the file cannot be opened.
 pub fn open_own(path: &Path, how: OFlags) -> rustix::io::Result<File> {
     let always = OFlags::NOFOLLOW | OFlags::CLOEXEC | OFlags::NONBLOCK | OFlags::NOCTTY;
     open(path, how | always, Mode::RUSR | Mode::WUSR).map(File::from)
 }
 
-/// The same for a file that is believed: it says how long a lease runs, or what is run as root. The pidfile, beside which such files lie, may be in a
-/// directory of everybody.
+/// Like `open_own`, for a file whose contents are trusted, such as a lease end or a program to run as root. Such files
+/// lie beside the pidfile, whose directory may be world-writable.
 ///
 /// # Errors
-/// The system refuses, or somebody else could have written it.
+/// Fails if the file cannot be opened, or another user could have written it.
 pub fn open_trusted(path: &Path, how: OFlags) -> rustix::io::Result<File> {
     let file = open_own(path, how)?;
     let is_ours = |found: std::fs::Metadata| {

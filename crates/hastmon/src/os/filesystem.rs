@@ -1,29 +1,29 @@
-//! What a file system does with a file besides keeping it: whether it forgets, refuses to write, or to run. Asks the system; decides nothing.
+//! Queries the properties of a file system: whether it is volatile, read-only, full or mounted noexec.
 
 use std::io;
 use std::path::Path;
 
 use rustix::fs::{StatFs, StatVfsMountFlags, statfs, statvfs};
 
-/// What matters of the file system of a path.
+/// The relevant properties of a path's file system.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Filesystem {
-    /// It is in memory, and empty after a restart of the host.
+    /// The file system is in memory, and empty after a reboot.
     pub is_memory: bool,
-    /// It is that of a container, and gone with it.
+    /// The file system belongs to a container, and disappears with it.
     pub is_of_container: bool,
-    /// Nothing can be written.
+    /// The file system is mounted read-only.
     pub is_read_only: bool,
-    /// There is no room left.
+    /// No free space is left.
     pub is_full: bool,
-    /// Programs and scripts on it cannot be run.
+    /// Programs and scripts on the file system cannot be run.
     pub is_noexec: bool,
 }
 
-/// The file system of a path that exists.
+/// The file system of an existing path.
 ///
 /// # Errors
-/// It does not exist, or may not be looked at.
+/// Fails if the path does not exist or is not accessible.
 pub fn of(path: &Path) -> io::Result<Filesystem> {
     let (kind, numbers) = (statfs(path)?, statvfs(path)?);
     let (is_memory, is_overlay, is_noexec) = traits(&kind, numbers.f_flag);
@@ -36,13 +36,13 @@ pub fn of(path: &Path) -> io::Result<Filesystem> {
     })
 }
 
-/// What engines of containers leave inside: Docker and Podman a file, Kubernetes the address of its own service.
+/// Detects a container: Docker and Podman leave a file, and Kubernetes sets an environment variable.
 fn is_in_container() -> bool {
     ["/.dockerenv", "/run/.containerenv"].iter().any(|path| Path::new(path).exists())
         || std::env::var_os("KUBERNETES_SERVICE_HOST").is_some()
 }
 
-/// What each system tells in its own way: whether it is in memory, an overlay, and mounted noexec.
+/// The system-specific properties: whether the file system is in memory, an overlay, and mounted noexec.
 #[cfg(target_os = "linux")]
 fn traits(kind: &StatFs, flags: StatVfsMountFlags) -> (bool, bool, bool) {
     // From `linux/magic.h`.
@@ -53,7 +53,7 @@ fn traits(kind: &StatFs, flags: StatVfsMountFlags) -> (bool, bool, bool) {
     (matches!(kind, TMPFS | RAMFS), kind == OVERLAYFS, flags.contains(StatVfsMountFlags::NOEXEC))
 }
 
-/// FreeBSD tells only the first here.
+/// On FreeBSD, only "in memory" is detected.
 #[cfg(not(target_os = "linux"))]
 fn traits(kind: &StatFs, _: StatVfsMountFlags) -> (bool, bool, bool) {
     let name = kind.f_fstypename.iter().flat_map(|letter| letter.to_ne_bytes());

@@ -1,8 +1,8 @@
-//! The first process of a container has a duty that no other has: it inherits every process whose parent has ended, and has to take note of its
-//! end, or it stays in the list of processes for ever and looks alive to `kill -0`. The kernel sends it no signal, either, that it does not ask for.
+//! The init process of a container. PID 1 inherits every orphaned process and must reap it, or it stays a zombie that
+//! looks alive to `kill -0`. PID 1 also receives only the signals that it handles.
 //!
-//! The daemon takes note of its own children alone, each where it waits for it. So the first process does nothing else than this duty, and starts
-//! the daemon as its child. When that has ended, and its workers have, it ends too, and the kernel ends everything that is left in the container.
+//! The daemon reaps only its own children. PID 1 therefore does only this job, and starts the daemon as its child. It
+//! exits when the daemon and its workers have exited, and the kernel then kills the rest of the container.
 
 use std::ffi::OsString;
 use std::io;
@@ -15,9 +15,9 @@ use signal_hook::iterator::Signals;
 
 use crate::os::{log as log_sink, process, sysexits};
 
-/// What is passed on: what people and container engines send to a service.
+/// The signals that are forwarded: those that people and container engines send to a service.
 const PASSED_ON: [Signal; 6] = [Signal::TERM, Signal::INT, Signal::HUP, Signal::QUIT, Signal::USR1, Signal::USR2];
-/// A program that was ended by a signal has this exit code and the number of the signal, as in a shell.
+/// The exit code of a program killed by a signal is this plus the signal number, as in a shell.
 const BY_SIGNAL: i32 = 128;
 
 /// Whether this process is the first one of a container.
@@ -25,8 +25,8 @@ pub fn is_first_process() -> bool {
     getpid().is_init()
 }
 
-/// Runs this program again, with the same arguments, as a child, and serves it until it ends. The container ends with this process, so the
-/// daemon has to stay in the foreground, whether that was asked for (`foreground`) or not.
+/// Runs this program again as a child with the same arguments, until it exits. The container ends with this process, so
+/// the daemon stays in the foreground regardless of `foreground`.
 pub fn main(foreground: bool) -> ExitCode {
     log_sink::init(0);
     ExitCode::from(serve(foreground).unwrap_or_else(|error| {
@@ -36,7 +36,7 @@ pub fn main(foreground: bool) -> ExitCode {
 }
 
 fn serve(foreground: bool) -> io::Result<u8> {
-    // Before the child is there: a signal that nobody asks for is lost.
+    // Install the handlers before starting the child, because PID 1 loses unhandled signals.
     let mut signals = Signals::new(PASSED_ON.into_iter().chain([Signal::CHILD]).map(Signal::as_raw))?;
     let daemon = start(foreground)?;
     let mut ended = None;
@@ -44,10 +44,10 @@ fn serve(foreground: bool) -> io::Result<u8> {
         if signal == Signal::CHILD {
             ended = reap(daemon)?.or(ended);
         } else if ended.is_none() {
-            // Fails only when the daemon has just ended, which is told next.
+            // Fails only if the daemon has just exited, which is reported next.
             let _ = kill_process(daemon, signal);
         }
-        // The workers of a daemon that was killed stop what runs.
+        // Wait for the workers of a killed daemon, which stop the resources.
         if let Some(status) = ended
             && !process::has_children_of_this_program()
         {
@@ -62,12 +62,12 @@ fn start(foreground: bool) -> io::Result<Pid> {
     let name = args.next().unwrap_or_else(|| OsString::from("hastmon"));
     let mut command = Command::new(process::self_program()?);
     command.arg0(name).args((!foreground).then_some("-F")).args(args);
-    // A ^C at the terminal reaches this process alone, and the daemon by way of it: once.
+    // With its own process group, the daemon gets a ^C only once, through this process.
     let child = command.process_group(0).spawn()?;
     Pid::from_raw(child.id().cast_signed()).ok_or_else(|| io::ErrorKind::Other.into())
 }
 
-/// Takes note of all that have ended; how the daemon did, if it is among them.
+/// Reaps all exited children. Returns the daemon's status if it is among them.
 fn reap(daemon: Pid) -> io::Result<Option<WaitStatus>> {
     let mut found = None;
     loop {

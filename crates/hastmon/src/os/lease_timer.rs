@@ -1,9 +1,9 @@
-//! The end of the permit of a worker: a timer of the system that the worker waits for, and that its main daemon alone moves on with
-//! each renewal. So a thousand workers sleep while their leases are renewed, and each wakes in time when that ends, whatever has become of the daemon.
-//! Decides nothing.
+//! The lease timer: a system timer for the end of a worker's permit. The worker waits on it, and only the daemon
+//! extends it, at each renewal. A thousand workers thus sleep while their leases are renewed, and each wakes in time
+//! when its lease ends, whatever has happened to the daemon.
 //!
-//! The timer carries the end of the lease, too, as the interval at which it would ring again: nobody waits for that, and it is read at once with no
-//! other process. Where the system has no such timers, the daemon tells the worker instead.
+//! The timer also stores the end of the lease, as its repeat interval. Nothing waits for that repeat, and the worker
+//! can read the value without another process. On systems without such timers, the daemon sends messages instead.
 
 pub use self::system::{LeaseTimer, create, move_on};
 
@@ -24,18 +24,18 @@ mod system {
     use crate::os::alarm::timespec;
     use crate::os::clock;
 
-    /// A timer for two processes.
+    /// Creates a timer that two processes can share.
     ///
     /// # Errors
-    /// The system has no more descriptors.
+    /// Fails if the system has no free descriptor.
     pub fn create() -> io::Result<OwnedFd> {
         Ok(timerfd_create(TimerfdClockId::Boottime, TimerfdFlags::CLOEXEC | TimerfdFlags::NONBLOCK)?)
     }
 
-    /// The lease runs until `end`, and the timer rings a little before.
+    /// Sets the end of the lease. The timer fires slightly before `end`.
     ///
     /// # Errors
-    /// The system refuses; the timer is as before.
+    /// Fails if the system refuses. The timer is then unchanged.
     pub fn move_on(timer: impl AsFd, end: Instant) -> io::Result<()> {
         let value = timespec(look_after(end.since(clock::now())));
         let end = Duration::from_nanos(end.as_nanos());
@@ -47,34 +47,36 @@ mod system {
         Ok(())
     }
 
-    /// The end of the worker.
+    /// The worker's side of the timer.
     #[derive(Debug)]
     pub struct LeaseTimer(pipe::Receiver);
 
     impl LeaseTimer {
+        /// Wraps a timer received from the daemon.
+        ///
         /// # Errors
-        /// The descriptor cannot be watched.
+        /// Fails if the descriptor cannot be registered with the runtime.
         pub fn new(timer: OwnedFd) -> io::Result<Self> {
-            // The runtime has no safe name for a timer: its pipe waits until there is something to read, and reads it.
+            // Wrap it as a pipe, because the runtime has no safe type for a timer.
             Ok(Self(pipe::Receiver::from_owned_fd_unchecked(timer)?))
         }
 
-        /// Until when the lease runs, by the last word.
+        /// The end of the lease, as last set by the daemon.
         pub fn end(&self) -> Option<Instant> {
             let Timespec { tv_sec, tv_nsec } = timerfd_gettime(&self.0).ok()?.it_interval;
             let span = Duration::new(tv_sec.try_into().ok()?, tv_nsec.try_into().ok()?);
             match i64::try_from(span.as_nanos()).ok()? {
                 0 => None,
-                // The most that the kernel keeps.
+                // The largest value that the kernel stores.
                 i64::MAX => Some(FOR_EVER),
                 ns => Some(Instant::from_nanos(ns.unsigned_abs())),
             }
         }
 
-        /// Waits until it rings. It may ring early: clocks are slewed.
+        /// Waits until the timer fires. It may fire early, because clocks are slewed.
         ///
         /// # Errors
-        /// It cannot be read.
+        /// Fails if the timer cannot be read.
         pub async fn rings(&mut self) -> io::Result<()> {
             self.0.read(&mut [0; 2 * size_of::<u64>()]).await.map(drop)
         }
@@ -88,10 +90,10 @@ mod system {
 
     use hastmon_core::time::Instant;
 
-    /// There are none.
+    /// This system has no such timers.
     ///
     /// # Errors
-    /// Always.
+    /// Always fails.
     pub fn create() -> io::Result<OwnedFd> {
         Err(io::ErrorKind::Unsupported.into())
     }
@@ -102,7 +104,7 @@ mod system {
         Err(io::ErrorKind::Unsupported.into())
     }
 
-    /// There are none.
+    /// An uninhabited type, because this system has no such timers.
     #[derive(Debug)]
     pub enum LeaseTimer {}
 
@@ -113,7 +115,7 @@ mod system {
             Err(io::ErrorKind::Unsupported.into())
         }
 
-        /// Of none.
+        /// Unreachable, because no timer can exist.
         pub const fn end(&self) -> Option<Instant> {
             match *self {}
         }
@@ -146,7 +148,7 @@ mod tests {
             move_on(&theirs, FOR_EVER).unwrap();
             assert_eq!(ours.end(), Some(FOR_EVER));
             move_on(&theirs, began + ms(30)).unwrap();
-            // Nobody looks at the clock in between.
+            // The timer is extended without the waiting side doing anything.
             move_on(&theirs, began + Duration::from_nanos(400_000_007)).unwrap();
             ours.rings().await.unwrap();
             assert!(clock::now().since(began) >= ms(200));

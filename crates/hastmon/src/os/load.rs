@@ -1,4 +1,4 @@
-//! Whether the machine has time to spare. Decides nothing.
+//! Measures whether the host's CPUs are saturated.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -7,19 +7,19 @@ use hastmon_core::time::Instant;
 
 use crate::os::clock;
 
-/// The system counts in hundredths of a second: in a shorter span there are too few of them to tell.
+/// The minimum measuring period. The system counts in hundredths of a second, which is too coarse for a shorter one.
 const SPAN: Duration = Duration::from_millis(100);
-/// A machine whose processors were idle for less than this part of a span has no time to spare.
+/// The host is busy if its CPUs were idle for less than the period divided by this value.
 const SPARE_PARTS: u64 = 10;
 
-/// Looks at the processors of this machine, at most once in a tenth of a second.
+/// Samples the host's CPU usage, at most once in a tenth of a second.
 #[derive(Debug)]
 pub struct Load {
     looked: Cell<(Instant, Ticks)>,
     is_busy: Cell<bool>,
 }
 
-/// What the processors of this machine have done since its start, all together.
+/// The CPU ticks of all processors since boot.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Ticks {
     all: u64,
@@ -33,7 +33,7 @@ impl Default for Load {
 }
 
 impl Load {
-    /// Whether all processors were in use of late. False where the system does not tell.
+    /// Whether all CPUs were recently in use; `false` if the system does not report it.
     pub fn is_busy(&self) -> bool {
         let (at, before) = self.looked.get();
         let span = clock::now().since(at);
@@ -41,7 +41,7 @@ impl Load {
             && let Some(now) = ticks()
         {
             self.looked.set((clock::now(), now));
-            // What was long ago says nothing of now.
+            // An old sample says nothing about the current load.
             self.is_busy.set(span < 10 * SPAN && now.is_busy_since(before));
         }
         self.is_busy.get()
@@ -60,13 +60,13 @@ fn ticks() -> Option<Ticks> {
     parse(&std::fs::read_to_string("/proc/stat").ok()?)
 }
 
-/// FreeBSD tells it only through an interface that needs unsafe code.
+/// FreeBSD reports this only through an interface that needs unsafe code.
 #[cfg(not(target_os = "linux"))]
 fn ticks() -> Option<Ticks> {
     None
 }
 
-/// The first line, `cpu USER NICE SYSTEM IDLE IOWAIT ...` (proc(5)). Who waits for a disk leaves the processor to others.
+/// Parses the first line, `cpu USER NICE SYSTEM IDLE IOWAIT ...` (proc(5)). I/O wait counts as idle.
 #[cfg(any(target_os = "linux", test))]
 fn parse(stat: &str) -> Option<Ticks> {
     let numbers = stat.lines().next()?.strip_prefix("cpu ")?.split_whitespace().take(8).map(str::parse::<u64>);

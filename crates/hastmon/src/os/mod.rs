@@ -1,7 +1,8 @@
-//! What the operating system offers, in the form that hastmon uses it: clock, alarm, pidfile, background, first process, log, process, realtime,
-//! service manager, title, host name.
-//! Nothing here knows roles or decides anything about a resource.
-//! Linux and FreeBSD differ only in here; each difference is said where it is made.
+//! Operating system services in the form that hastmon uses: clock, alarm, pidfile, backgrounding, init process, log,
+//! processes, realtime priority, service manager, process title and host name.
+//!
+//! Nothing here knows about roles or resources. The differences between Linux and FreeBSD are here, each explained
+//! where it is made.
 
 pub mod alarm;
 pub mod background;

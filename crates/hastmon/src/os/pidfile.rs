@@ -1,7 +1,8 @@
-//! The pidfile: one main daemon for each file, held by a lock that the kernel drops when the process ends, however it ends.
-//! Never follows a symbolic link, never waits, never overwrites a file that is not a pidfile.
+//! The pidfile, which allows one daemon per file. It is held by a lock that the kernel drops however the process ends.
+//! This module never follows a symbolic link, blocks, or overwrites a file that is not a pidfile.
 //!
-//! The format is that of pidfile(3): the number alone, no newline, under flock(2). A hastmon 0.3 and ours see each other's lock and pid.
+//! The format is that of pidfile(3): only the number, without a newline, under flock(2). hastmon 0.3 and this version
+//! see each other's lock and pid.
 
 use std::fs::{self, File, Metadata, Permissions};
 use std::io;
@@ -23,7 +24,7 @@ const TRIES: u32 = 5;
 /// A pid has at most ten digits. A file with more bytes is not a pidfile.
 const CONTENT_BYTES_MAX: usize = 32;
 
-/// Why the pidfile cannot be had.
+/// Why the pidfile cannot be acquired.
 #[derive(Debug, thiserror::Error)]
 pub enum PidfileError {
     /// Another process holds the lock.
@@ -31,23 +32,23 @@ pub enum PidfileError {
     Held {
         /// The file.
         path: PathBuf,
-        /// What stands in it, when that is a pid.
+        /// The pid in the file, if it holds one.
         pid: Option<u32>,
     },
     /// The path is a symbolic link.
     #[error("the pidfile {} is a symbolic link, which is never followed: remove it, or name another file with -P", .0.display())]
     Link(PathBuf),
-    /// There is something else under the name.
+    /// The path holds something other than a pidfile.
     #[error("{} is not a pidfile (it holds something other than a process id) and stays as it is: remove it, or name another file with -P", .0.display())]
     NotAPidfile(PathBuf),
-    /// The system refused a step.
+    /// A system call failed.
     #[error("cannot {step} the pidfile {}: {source}; {}", path.display(), advice(source))]
     Io {
-        /// What was tried: open, lock, write...
+        /// The operation that failed, such as open, lock or write.
         step: &'static str,
         /// The file.
         path: PathBuf,
-        /// Why not.
+        /// The underlying error.
         source: io::Error,
     },
 }
@@ -62,7 +63,7 @@ impl PidfileError {
     }
 }
 
-/// What the administrator can do about it.
+/// Advice for the administrator about `error`.
 fn advice(error: &io::Error) -> &'static str {
     match error.kind() {
         io::ErrorKind::NotFound => "create the directory, or name another file with -P",
@@ -83,16 +84,16 @@ pub struct Pidfile {
     file: File,
     /// Absolute, since the daemon leaves its directory.
     path: PathBuf,
-    /// It is left for the next process.
+    /// The file is left for the next process.
     stays: bool,
 }
 
 /// What [`Pidfile::found`] sees.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Found {
-    /// Who wrote it.
+    /// The pid in the file.
     pub pid: u32,
-    /// That process lives.
+    /// The file is locked, so that process is alive.
     pub is_held: bool,
 }
 
@@ -124,20 +125,22 @@ impl Pidfile {
                 pidfile.claim()?;
                 return Ok(pidfile);
             }
-            // The daemon that held it removed it while we waited at the door: what we have locked is no longer in the directory.
+            // The previous daemon removed the file between our open and our lock, so the locked file is no longer in
+            // the directory.
         }
         Err(failed("lock")(io::Error::other("it is replaced again and again")))
     }
 
-    /// Where it is.
+    /// The absolute path of the file.
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// Makes the file again, and locks it, when it is no longer there: whoever looks for this process by it would not find it. Whether that was so.
+    /// Recreates and locks the file if it is gone, because this process could not be found otherwise. Returns whether
+    /// it was gone.
     ///
     /// # Errors
-    /// See [`PidfileError`]: somebody else has the name, say. What was locked stays so.
+    /// See [`PidfileError`]; for example, another process has taken the path. The old lock is then kept.
     pub fn renew(&mut self) -> Result<bool, PidfileError> {
         if self.is_still_ours() {
             return Ok(false);
@@ -147,14 +150,14 @@ impl Pidfile {
         Ok(true)
     }
 
-    /// Who has left the file there, or still holds it; `None` when nobody did, or it is no pidfile. Writes nothing.
+    /// The process that left or still holds the file; `None` if there is no valid pidfile. Writes nothing.
     pub fn found(path: &Path) -> Option<Found> {
         let file = open_own(path, OFlags::RDONLY).ok()?;
         let is_held = flock(&file, FlockOperation::NonBlockingLockShared) == Err(Errno::WOULDBLOCK);
         Some(Found { pid: read_pid(&file)?, is_held })
     }
 
-    /// Blanks the pid, and leaves the file to the process that follows at once: on a full disk that would find no room for a new one.
+    /// Blanks the pid and leaves the file for the next process, which could not create a new one on a full disk.
     pub fn pass_on(&mut self) {
         self.stays = self.file.write_all_at(&[b' '; CONTENT_BYTES_MAX], 0).is_ok();
     }
@@ -182,7 +185,7 @@ impl Pidfile {
         }
     }
 
-    /// Writes our pid in place of what a former daemon left. Nobody else writes: we hold the lock.
+    /// Replaces the contents with our pid. No other process writes, because we hold the lock.
     fn claim(&self) -> Result<(), PidfileError> {
         let found = self.file.metadata().map_err(|source| self.failed("examine", source))?;
         if found.permissions().mode() & 0o7777 != MODE {
@@ -191,14 +194,14 @@ impl Pidfile {
         }
         let written = self.file.set_len(0).and_then(|()| write_pid(&self.file));
         written.map_err(|source| {
-            // A file without a pid would puzzle the next reader.
+            // A file without a pid would confuse the next reader.
             let _ = fs::remove_file(&self.path);
             self.failed("write", source)
         })
     }
 }
 
-/// Opens the file for our eyes only, creating it when it is not there. What is there must be a pidfile, or empty.
+/// Opens or creates the file as private. An existing file must be a pidfile or empty.
 fn open_without_following(path: &Path) -> Result<File, PidfileError> {
     let file = match open_own(path, OFlags::RDWR | OFlags::CREATE) {
         Ok(file) => file,
@@ -216,7 +219,7 @@ fn open_without_following(path: &Path) -> Result<File, PidfileError> {
     }
 }
 
-/// Up to one byte more than a pidfile may hold.
+/// Reads up to one byte more than a pidfile may hold.
 fn read_content(file: &File) -> Vec<u8> {
     let mut buffer = [0; CONTENT_BYTES_MAX + 1];
     let count = file.read_at(&mut buffer, 0).unwrap_or(0);

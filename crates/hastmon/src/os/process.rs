@@ -1,5 +1,5 @@
-//! What this process is and may use: the program to start again, the number of descriptors, the signals; and which processes carry a mark
-//! of ours. Starts nothing and ends nothing itself.
+//! Process utilities: this program's executable, the descriptor limit, signals, capabilities, and finding processes by
+//! a mark in their environment.
 
 use std::io;
 use std::path::PathBuf;
@@ -14,33 +14,33 @@ use rustix::process::{
 };
 use tokio::signal::unix::{SignalKind, signal};
 
-/// The program that this process runs, to be started again: as daemon in the background, or as what serves its workers.
+/// The executable of this process, for starting it again as a background daemon or a helper.
 ///
-/// Linux: `/proc/self/exe`, which is this very program even when the file has been replaced or removed by an upgrade. The new process is
-/// named `exe` until it calls [`crate::os::title::set_short_name`].
+/// On Linux this is `/proc/self/exe`, which stays this very program even if an upgrade has replaced or removed the
+/// file. The new process is named `exe` until it calls [`crate::os::title::set_short_name`].
 ///
 /// # Errors
-/// `/proc` is not mounted.
+/// Fails if `/proc` is not mounted.
 #[cfg(target_os = "linux")]
 pub fn self_program() -> io::Result<PathBuf> {
     let program = PathBuf::from("/proc/self/exe");
-    // Looked at, not read: what it points to may be gone.
+    // Do not follow the link, because its target may be gone.
     std::fs::symlink_metadata(&program)?;
     Ok(program)
 }
 
-/// The program that this process runs, to be started again: as daemon in the background, or as what serves its workers.
+/// The executable of this process, for starting it again as a background daemon or a helper.
 ///
-/// FreeBSD: the path that the kernel knows. After an upgrade it is the new program.
+/// On FreeBSD this is the path that the kernel knows. After an upgrade it is the new program.
 ///
 /// # Errors
-/// The kernel no longer knows a path for it.
+/// Fails if the kernel no longer knows a path for it.
 #[cfg(not(target_os = "linux"))]
 pub fn self_program() -> io::Result<PathBuf> {
     std::env::current_exe()
 }
 
-/// What became of the limit on open descriptors. `None` is "no limit".
+/// The limit on open descriptors before and after raising it. `None` means no limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DescriptorLimit {
     /// The soft limit that this process was started with. A worker goes back to it ([`set_descriptor_limit`]), so that hooks and the
@@ -73,7 +73,8 @@ pub fn set_descriptor_limit(soft: Option<u64>) -> io::Result<()> {
     Ok(setrlimit(Resource::Nofile, limit)?)
 }
 
-/// Whether the runtime hears of the end of a child by a descriptor, and needs no CHLD: since Linux 5.10, unless a filter forbids it.
+/// Whether the runtime learns of a child's exit through a pidfd and needs no SIGCHLD. This works since Linux 5.10,
+/// unless a filter forbids it.
 #[must_use]
 pub fn ends_are_told_without_signal() -> bool {
     #[cfg(target_os = "linux")]
@@ -82,16 +83,17 @@ pub fn ends_are_told_without_signal() -> bool {
     false
 }
 
-/// The highest signal that is no real-time signal, of which the C library keeps some for itself.
+/// The highest signal below the real-time signals, some of which the C library reserves.
 #[cfg(target_os = "linux")]
 const LAST_SIGNAL: i32 = 31;
 
-/// Gives what this process starts the default for every signal, whatever who started us has chosen (`nohup`, or a shell behind `&`): hooks
-/// and services count on it, and whoever ignores CHLD never hears of the end of a child. Signals that were ignored go on without any effect
-/// here, except CHLD. PIPE is not touched: the runtime ignores it, and resets it for children. To be called once, inside the runtime.
+/// Makes child processes start with the default action for every signal, whatever this process inherited (`nohup`, or a
+/// shell's `&`). Hooks and services rely on that, and a process that ignores CHLD never learns of a child's exit.
+/// Ignored signals still have no effect in this process, except CHLD. PIPE is left to the runtime, which ignores it and
+/// resets it for children. Call it once, inside the runtime.
 pub fn default_signals_for_children() {
     for number in ignored_signals().chain([SignalKind::child().as_raw_value()]) {
-        // Having a handler, even one that nobody listens to, makes the difference: only "ignored" is handed down. Best effort.
+        // Installing any handler is enough, because only "ignored" is inherited. Best effort.
         let _ = signal(SignalKind::from_raw(number));
     }
 }
@@ -103,27 +105,29 @@ fn ignored_signals() -> impl Iterator<Item = i32> {
         .filter(move |number| mask >> (number - 1) & 1 == 1 && *number != SignalKind::pipe().as_raw_value())
 }
 
-/// FreeBSD: not to be had without privileges of its own; there, hooks start with the signals that the daemon was started with.
+/// FreeBSD does not report this without special privileges. Hooks there inherit the signal settings that the daemon was
+/// started with.
 #[cfg(not(target_os = "linux"))]
 fn ignored_signals() -> impl Iterator<Item = i32> {
     std::iter::empty()
 }
 
-/// Sends a signal to a process group; says whether that is permitted. Any other failure means that the group is gone, which is what was wanted.
+/// Sends a signal to a process group. Returns `false` if that is not permitted. Any other failure means that the group
+/// is already gone.
 pub fn signal_group(group: Pid, signal: Signal) -> bool {
     kill_process_group(group, signal) != Err(Errno::PERM)
 }
 
-/// The same for one process.
+/// Like `signal_group`, for one process.
 pub fn signal_process(process: Pid, signal: Signal) -> bool {
     kill_process(process, signal) != Err(Errno::PERM)
 }
 
-/// What a hastmon is told to have that may not end the processes of its scripts.
+/// The explanation when hastmon may not kill the processes of its scripts.
 pub const NOT_PERMITTED_TO_KILL: &str =
     "Operation not permitted: hastmon lacks the capability CAP_KILL, which its container or unit must leave it";
 
-/// Capabilities that scripts need for what they do: file systems and addresses, above all. In the order of their numbers (capabilities(7)).
+/// The capabilities that scripts need, above all for file systems and addresses, in numerical order (capabilities(7)).
 #[cfg(target_os = "linux")]
 const NEEDED: [(u32, &str); 8] = [
     (0, "CAP_CHOWN"),
@@ -136,14 +140,14 @@ const NEEDED: [(u32, &str); 8] = [
     (21, "CAP_SYS_ADMIN"),
 ];
 
-/// The capabilities that this process lacks, and with it what it starts, of those that scripts need.
+/// The capabilities that scripts need but that this process, and thus its children, lack.
 #[cfg(target_os = "linux")]
 pub fn lacks() -> Vec<&'static str> {
     let Some(mask) = proc::bits("CapEff") else { return Vec::new() };
     NEEDED.into_iter().filter(|(number, _)| mask >> number & 1 == 0).map(|(_, name)| name).collect()
 }
 
-/// FreeBSD has none: who is root may all of it, unless a jail forbids it.
+/// FreeBSD has no capabilities: root may do everything, unless a jail forbids it.
 #[cfg(not(target_os = "linux"))]
 pub const fn lacks() -> Vec<&'static str> {
     Vec::new()
@@ -158,53 +162,55 @@ pub fn session() -> io::Result<i32> {
     proc::stat("self")?.map(|stat| stat.session).ok_or_else(|| io::ErrorKind::Unsupported.into())
 }
 
-/// Whether a process group has a member that can still do something. Those that have ended count until their parent has taken note; when
-/// that parent has ended, too, it is the first process of the system that has to, and not every one hurries.
+/// Whether a process group has a member that is not a zombie. Zombies stay until their parent or init reaps them, which
+/// may be slow.
 #[cfg(target_os = "linux")]
 pub fn group_lives(group: Pid) -> bool {
     let is_alive = |process: Pid| {
         let stat = proc::stat(process).ok().flatten();
         stat.is_some_and(|stat| stat.group == group.as_raw_pid() && !stat.has_ended)
     };
-    // One that may not be ended lives as well.
+    // A group that may not be signalled counts as alive too.
     test_kill_process_group(group) != Err(Errno::SRCH)
         && proc::all().is_ok_and(|mut all| all.any(|process| process.is_ok_and(is_alive)))
 }
 
-/// Whether a child of this process runs the same program, or has just ended: the children of that are not ours yet, and its end is still to be told.
+/// Whether a child of this process runs the same program or has just exited. In the latter case, its children have not
+/// been reparented and its exit is still to be reported.
 #[cfg(target_os = "linux")]
 pub fn has_children_of_this_program() -> bool {
     let Ok(own) = std::fs::read_link("/proc/self/exe") else { return false };
     let is_child =
         |process: Pid| proc::stat(process).ok().flatten().is_some_and(|stat| stat.parent == getpid().as_raw_pid());
     let is_meant = |process: Pid| {
-        // A process that ends has no program any more.
+        // An exiting process no longer has an executable.
         std::fs::read_link(format!("/proc/{process}/exe"))
             .map_or_else(|error| error.kind() == io::ErrorKind::NotFound, |program| program == own)
     };
     proc::all().into_iter().flatten().flatten().any(|process| is_child(process) && is_meant(process))
 }
 
-/// Whether a child of this process runs the same program: the first process of a FreeBSD is never hastmon, and nobody else asks.
+/// Always `false`: hastmon is never the init process on FreeBSD, and nothing else calls this.
 #[cfg(not(target_os = "linux"))]
 pub fn has_children_of_this_program() -> bool {
     false
 }
 
-/// A process that carries a mark of ours.
+/// A process with one of our marks in its environment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Marked {
-    /// Its number.
+    /// The process ID.
     pub process: Pid,
-    /// Its process group.
+    /// The process group ID.
     pub group: Pid,
 }
 
-/// The living processes whose environment has one of these entries (`NAME=value`): all, or those of one session. May hang, as a process
-/// that is looked at does.
+/// The live processes whose environment has one of these entries (`NAME=value`), optionally only in one session. May
+/// hang on a hung process.
 ///
 /// # Errors
-/// `/proc` cannot be read, or there is not enough memory or descriptors to read it: they may be there, and are not found.
+/// Fails if `/proc` cannot be read, including for lack of memory or descriptors. Such processes may then exist without
+/// being found.
 #[cfg(target_os = "linux")]
 pub fn marked(entries: &[String], session: Option<i32>) -> io::Result<Vec<Marked>> {
     let is_wanted = |have: &[u8]| entries.iter().any(|entry| have == entry.as_bytes());
@@ -260,7 +266,7 @@ mod tests {
     fn processes_are_found_by_a_mark_in_their_environment() {
         use std::os::unix::process::CommandExt;
         let session = session().unwrap();
-        // Not that of a run of this test that has failed.
+        // Include our pid, so that leftovers of a failed earlier run do not match.
         let ours = std::process::id();
         let mark = format!("A_MARK_OF_OURS=1-{ours}");
         let mut command = std::process::Command::new("sleep");
@@ -268,7 +274,7 @@ mod tests {
             command.arg("1000").env("A_MARK_OF_OURS", format!("1-{ours}")).process_group(0).spawn().unwrap();
         let found = |entry: &str, session: i32| marked(&[entry.to_string()], Some(session)).unwrap();
         let pid = Pid::from_raw(child.id().cast_signed()).unwrap();
-        // The kernel lets us go on a moment before it shows the environment of what was started.
+        // `spawn` returns a moment before the kernel shows the child's environment.
         while found(&mark, session).is_empty() {
             assert!(child.try_wait().unwrap().is_none());
             std::thread::yield_now();

@@ -1,8 +1,9 @@
-//! Keeps a busy machine from looking like a dead one: precedence for this process, or realtime scheduling and locked memory, and a way to start
-//! processes that get none of it. Decides nothing; what the system does not permit is told in words.
+//! Keeps a busy host from looking dead: a higher priority for this process, or realtime scheduling with locked memory,
+//! and a way to start processes without either. Missing permissions are reported as text.
 //!
-//! A new process has the scheduling of the thread that starts it, and Linux alone has a flag against that (out of reach without unsafe code).
-//! So processes are started by a thread that was there before and stays as it was: [`Starter`]. Locked memory is never inherited.
+//! A new process inherits the scheduling of the thread that starts it. Only Linux has a flag against that, and it needs
+//! unsafe code. Processes are therefore started by a thread that keeps normal scheduling, the [`Starter`]. Locked
+//! memory is never inherited.
 
 use std::io;
 use std::sync::mpsc::{Receiver, Sender, channel};
@@ -18,14 +19,14 @@ use tokio::process::{Child, Command};
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
-/// Bytes of stack of the thread that starts processes: locking the memory makes all of it real.
+/// The stack size of the starter thread. Locking the memory makes all of it resident.
 const STARTER_STACK: usize = 128 << 10;
 
-/// From now on this thread, and those that it starts, run before everything that is not realtime, and no memory of the process is swapped
-/// out. The priority is the lowest of its kind: whatever else is realtime on this machine goes first. Does as much as it may.
+/// Gives this thread and its future threads realtime scheduling, and locks the process's memory. The priority is the
+/// lowest realtime one, so other realtime processes go first. Applies as much as is permitted.
 ///
 /// # Errors
-/// What the system does not permit, and what would make it. The process goes on without.
+/// Says what is not permitted and how to permit it. The process continues without that part.
 pub fn begin() -> Result<(), String> {
     match (schedule(), lock_memory()) {
         (Ok(()), Ok(())) => Ok(()),
@@ -52,7 +53,7 @@ fn lock_memory() -> Result<(), String> {
     let hint = "(it takes root, or RLIMIT_MEMLOCK without a limit: LimitMEMLOCK=infinity, ulimit -l unlimited)";
     let limit = getrlimit(Resource::Memlock);
     if limit.current.is_some() && !geteuid().is_root() {
-        // As much as may be had. With less than everything, a later allocation fails, and that would be the end of the process.
+        // Lock only without a limit. With a limit, a later allocation would fail and kill the process.
         let raised = Rlimit { current: limit.maximum, ..limit };
         if limit.maximum.is_some() || setrlimit(Resource::Memlock, raised).is_err() {
             return Err(format!("memory is not locked: only a part of it may be {hint}"));
@@ -61,10 +62,11 @@ fn lock_memory() -> Result<(), String> {
     lock_all().map_err(|error| format!("memory is not locked: {error} {hint}"))
 }
 
-/// All that is there now, and all that comes, as soon as it is used.
+/// Locks all current memory, and future memory once it is used.
 #[cfg(target_os = "linux")]
 fn lock_all() -> rustix::io::Result<()> {
-    // In one step it would also make real what is only set aside: the whole stack of every thread to come, and glibc's arenas.
+    // Use two calls. A single one would also make merely reserved memory resident: the whole stack of every future
+    // thread, and glibc's arenas.
     mlockall(MlockAllFlags::CURRENT)?;
     mlockall(MlockAllFlags::CURRENT | MlockAllFlags::FUTURE | MlockAllFlags::ONFAULT)
 }
@@ -74,22 +76,23 @@ fn lock_all() -> rustix::io::Result<()> {
     mlockall(MlockAllFlags::CURRENT | MlockAllFlags::FUTURE)
 }
 
-/// The nice value of a process that goes before the others. The highest precedence but a few: an administrator may want something before it.
+/// The raised nice value. It leaves a few higher levels for the administrator.
 #[cfg(target_os = "linux")]
 const FIRST: i32 = -15;
 
-/// The nice value that this process had before.
+/// The nice value that this process started with.
 static USUAL: std::sync::OnceLock<i32> = std::sync::OnceLock::new();
 
-/// From now on this thread, and those that it starts, get their turn before those of usual processes, as soon as they have something to do. It
-/// takes nothing from a machine that is not busy.
+/// Raises the priority of this thread and its future threads above normal processes. This has no effect on an idle
+/// host.
 ///
 /// # Errors
-/// The system does not permit it, or it is of the whole process there, and would be inherited by all that it starts.
+/// Fails if it is not permitted, or on systems where the priority applies to the whole process and would be inherited
+/// by its children.
 pub fn go_first() -> io::Result<()> {
     #[cfg(target_os = "linux")]
     {
-        // Of this thread, as Linux has it.
+        // On Linux this applies only to the calling thread.
         let usual = rustix::process::getpriority_process(None)?;
         if *USUAL.get_or_init(|| usual) > FIRST {
             rustix::process::setpriority_process(None, FIRST)?;
@@ -100,13 +103,13 @@ pub fn go_first() -> io::Result<()> {
     Err(io::ErrorKind::Unsupported.into())
 }
 
-/// This thread, and all that it starts, needs none of the precedence of [`go_first`].
+/// Restores the normal priority for this thread and everything that it starts, undoing [`go_first`].
 pub fn step_back() {
-    // Everybody may give way.
+    // Lowering the priority is always permitted.
     let _ = USUAL.get().map(|usual| rustix::process::setpriority_process(None, *usual));
 }
 
-/// A thread that starts processes, with the scheduling that it has itself.
+/// A thread with normal scheduling that starts processes.
 #[derive(Debug)]
 pub struct Starter {
     jobs: Sender<Job>,
@@ -123,7 +126,7 @@ impl Starter {
     /// Starts the thread. Call it before [`begin`], in the same process.
     ///
     /// # Errors
-    /// The system has no thread left.
+    /// Fails if no thread can be started.
     pub fn new() -> io::Result<Self> {
         let (jobs, waiting) = channel();
         let thread = thread::Builder::new().name("starter".to_string()).stack_size(STARTER_STACK);
@@ -131,10 +134,10 @@ impl Starter {
         Ok(Self { jobs })
     }
 
-    /// Starts a process; the loop goes on meanwhile. Hear it to its end: the process starts whether anybody waits or not.
+    /// Starts a process without blocking the loop. Do not cancel this, because the process starts anyway.
     ///
     /// # Errors
-    /// As of [`Command::spawn`].
+    /// As for [`Command::spawn`].
     pub async fn start(&self, command: Command) -> io::Result<Child> {
         let (started, hears) = oneshot::channel();
         let ended = || io::Error::other("the thread that starts processes has ended");
@@ -162,7 +165,7 @@ mod tests {
     use std::path::Path;
     use std::process::{Command as StdCommand, Output, Stdio};
 
-    /// Runs an ignored test of this file as a process of its own, by way of `wrapper`.
+    /// Runs an ignored test of this file in its own process, through `wrapper`.
     fn child(wrapper: &[&str], program: &Path, test: &str) -> (Output, String) {
         let mut words = wrapper.iter().map(OsStr::new).chain([program.as_os_str()]);
         let mut command = StdCommand::new(words.next().unwrap());
@@ -173,19 +176,19 @@ mod tests {
         (output, text)
     }
 
-    /// A field of a thread, counted from 1.
+    /// A field of a thread's stat file, counted from 1.
     fn field(stat: &str, number: usize) -> i32 {
         let stat = fs::read_to_string(stat).unwrap();
         // 3 is the first one after the name.
         stat.rsplit_once(") ").unwrap().1.split(' ').nth(number - 3).unwrap().parse().unwrap()
     }
 
-    /// Of a thread: 0 is that of every process, 2 is SCHED_RR.
+    /// The scheduling policy of a thread: 0 is the normal one, and 2 is `SCHED_RR`.
     fn policy(stat: &str) -> i32 {
         field(stat, 41)
     }
 
-    /// Of a thread.
+    /// The nice value of a thread.
     fn nice(stat: &str) -> i32 {
         field(stat, 19)
     }
@@ -261,7 +264,7 @@ mod tests {
             println!("not tested: it takes root, and setpriv, to take the permission away");
             return;
         }
-        // Where a user without rights may run it.
+        // Copy the program to where an unprivileged user may run it.
         let directory = tempfile::tempdir().unwrap();
         fs::set_permissions(directory.path(), PermissionsExt::from_mode(0o755)).unwrap();
         let program = directory.path().join("test");

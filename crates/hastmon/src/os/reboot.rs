@@ -1,24 +1,24 @@
-//! Reboots this host at once, though its disks may not answer and no process can be started: whoever asks for that has a resource that
-//! cannot be stopped, and a disk that hangs is the usual reason. So nothing is written back first, and no program is called where the kernel
-//! can be asked itself.
+//! Reboots this host at once, even if its disks hang and no process can be started. It is used when a resource cannot
+//! be stopped, usually because of a hanging disk. Nothing is synced first, and no program is run where the kernel can
+//! be asked directly.
 
 use std::io;
 
-/// What the kernel of Linux reads one letter from; "b" reboots without syncing or unmounting. Not all kernels have it.
+/// The SysRq trigger of Linux. Writing "b" reboots without syncing or unmounting. Not all kernels have it.
 #[cfg(target_os = "linux")]
 const TRIGGER: &str = "/proc/sysrq-trigger";
 
-/// Reboots this host. Returns when that did not work, with every reason.
+/// Reboots this host. Returns only on failure.
 ///
 /// # Errors
-/// It was not permitted, or the system has no such thing.
+/// Fails if rebooting is not permitted or not supported. The error lists every reason.
 #[cfg(target_os = "linux")]
 pub fn now() -> io::Result<()> {
     use rustix::system::{RebootCommand, reboot};
     by(|| std::fs::write(TRIGGER, "b"), || Ok(reboot(RebootCommand::Restart)?))
 }
 
-/// The first way that works; both are tried, since a trigger that takes the letter may still do nothing (in a container, say).
+/// Tries both methods, because a trigger that accepts the write may still do nothing, for example in a container.
 #[cfg(target_os = "linux")]
 fn by(trigger: impl FnOnce() -> io::Result<()>, call: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
     let first = trigger();
@@ -28,10 +28,10 @@ fn by(trigger: impl FnOnce() -> io::Result<()>, call: impl FnOnce() -> io::Resul
     })
 }
 
-/// Reboots this host. There is no safe call for that on FreeBSD: `reboot` is started, and told not to write anything back.
+/// Reboots this host by running `reboot` without syncing. FreeBSD has no safe system call for it.
 ///
 /// # Errors
-/// It could not be started.
+/// Fails if `reboot` cannot be started.
 #[cfg(not(target_os = "linux"))]
 pub fn now() -> io::Result<()> {
     let mut command = std::process::Command::new("reboot");

@@ -1,7 +1,7 @@
-//! The service manager that has started this process, if it wants to hear of it: sd_notify(3) of systemd. Tells; decides nothing.
+//! Notifies the service manager that started this process, using systemd's sd_notify(3).
 //!
-//! It never waits: a manager that does not read (systemd "freezes" after a fault of its own) misses what it is told, and hastmon goes on. That is
-//! what the crates for it lack, and the whole protocol is a line in a datagram.
+//! Sending never blocks. A manager that does not read (systemd freezes after an internal error) misses the message, and
+//! hastmon continues. The existing crates lack this, and the whole protocol is one line in a datagram.
 
 use std::io;
 use std::os::unix::net::UnixDatagram;
@@ -11,21 +11,21 @@ use hastmon_core::time::Instant;
 
 use crate::os::clock;
 
-/// Where the manager listens, and how often it wants to hear that the process is alive. What this process starts does not get them
-/// ([`crate::os::realtime::Starter`]): it would speak in our name.
+/// The environment variables with the manager's socket and watchdog settings. Child processes do not inherit them
+/// ([`crate::os::realtime::Starter`]), or they could notify in our name.
 pub const VARIABLES: [&str; 3] = [SOCKET, WATCHDOG_US, "WATCHDOG_PID"];
 const SOCKET: &str = "NOTIFY_SOCKET";
 const WATCHDOG_US: &str = "WATCHDOG_USEC";
 
-/// Signs of life in the time in which one is expected: two of them may come too late.
+/// The number of keepalives per watchdog period, so that two may be late.
 const SIGNS: u32 = 3;
-/// What the daemon does is told that often, when it has changed.
+/// The interval at which the status is sent, if it has changed.
 const STATUS_EVERY: Duration = Duration::from_secs(5);
 
 /// While the daemon stops, the manager is asked again and again to wait this much longer. A daemon that hangs stops asking.
 const STOP_EXTENSION: Duration = Duration::from_secs(60);
 
-/// The service manager, or nobody.
+/// The connection to the service manager, if there is one.
 #[derive(Debug)]
 pub struct Manager {
     socket: Option<UnixDatagram>,
@@ -36,7 +36,7 @@ pub struct Manager {
 }
 
 impl Manager {
-    /// The one that has started this process. A variable that somebody's shell has kept leads nowhere, and is no reason not to start.
+    /// Connects to the manager that started this process. A stale variable from a shell only causes a warning.
     pub fn find() -> Self {
         let address = std::env::var_os(SOCKET).filter(|address| !address.is_empty());
         let socket = address.and_then(|address| match connect(&address) {
@@ -52,27 +52,27 @@ impl Manager {
         Self { socket, is_watched: limit.is_some(), every, due: clock::now(), status: String::new() }
     }
 
-    /// Whether this process is a service of systemd, whose unit starts another one when it is killed.
+    /// Whether this process is a systemd service, whose unit restarts it when it is killed.
     pub fn restarts(&self) -> bool {
         self.socket.is_some() && std::env::var_os("INVOCATION_ID").is_some()
     }
 
-    /// The daemon answers from now on; or again, after it has read its configuration.
+    /// Reports that the daemon is ready, at startup or after a reload.
     pub fn ready(&self) {
         self.tell("READY=1");
     }
 
-    /// The daemon reads its configuration again. [`ready`](Self::ready) has to follow, whatever comes of it.
+    /// Reports that the daemon is reloading. [`ready`](Self::ready) must follow, whatever the result.
     pub fn reloading(&self) {
         self.tell("RELOADING=1");
     }
 
-    /// When [`live`](Self::live) is to be called next; `None`: there is nobody to tell.
+    /// When [`live`](Self::live) must be called next; `None` if there is no manager.
     pub fn due(&self) -> Option<Instant> {
         self.socket.as_ref().map(|_| self.due)
     }
 
-    /// Says that the loop turns, and what the daemon does, if that is due.
+    /// Sends the watchdog keepalive and the status, if they are due.
     pub fn live(&mut self, now: Instant, status: impl FnOnce() -> String) {
         if self.due().is_none_or(|due| now < due) {
             return;
@@ -83,7 +83,7 @@ impl Manager {
         }
         let status = status();
         if status != self.status {
-            // One line: a name in it cannot add another message.
+            // Replace control characters, so that a name in the status cannot inject another message.
             self.tell(&format!("STATUS={}", status.replace(char::is_control, "?")));
             self.status = status;
         }
@@ -98,7 +98,7 @@ impl Manager {
     }
 
     fn tell(&self, message: &str) {
-        // It has no room, or is gone: there will be a next time.
+        // Ignore a full or missing socket, because there will be another message later.
         let _ = self.socket.as_ref().map(|socket| socket.send(message.as_bytes()));
     }
 }
@@ -111,7 +111,7 @@ fn connect(address: &std::ffi::OsStr) -> io::Result<UnixDatagram> {
         use std::os::linux::net::SocketAddrExt;
         use std::os::unix::ffi::OsStrExt;
         use std::os::unix::net::SocketAddr;
-        // A name that is no path.
+        // An abstract socket name.
         if let Some(name) = address.as_bytes().strip_prefix(b"@") {
             socket.connect_addr(&SocketAddr::from_abstract_name(name)?)?;
             return Ok(socket);

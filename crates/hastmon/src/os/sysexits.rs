@@ -1,9 +1,9 @@
-//! The exit codes of both programs, with the numbers of sysexits(3). Nothing else.
+//! The exit codes of both programs, with the numbers of sysexits(3).
 
-/// It worked.
+/// Success.
 pub const OK: u8 = 0;
-/// `hastmonctl`: the daemon answered, and the answer for at least one resource was an error (such as: no such resource). `hastmon`: one could not be
-/// stopped at the end.
+/// For `hastmonctl`: the daemon replied with an error for at least one resource. For `hastmon`: a resource could not be
+/// stopped at shutdown.
 pub const REFUSED: u8 = 1;
 /// The command line is wrong.
 pub const USAGE: u8 = 64;
@@ -11,13 +11,13 @@ pub const USAGE: u8 = 64;
 pub const NOINPUT: u8 = 66;
 /// Something that is needed is not there, such as an address to listen on.
 pub const UNAVAILABLE: u8 = 69;
-/// An error of hastmon itself.
+/// An internal error of hastmon.
 pub const SOFTWARE: u8 = 70;
 /// The operating system refused something, or (`hastmonctl`) the daemon cannot be reached.
 pub const OSERR: u8 = 71;
 /// A file, such as the pidfile, cannot be created.
 pub const CANTCREAT: u8 = 73;
-/// Not now: another hastmon runs, or a worker wants to be started again.
+/// A temporary failure: another hastmon is running, or a worker asks to be restarted.
 pub const TEMPFAIL: u8 = 75;
 /// The configuration is faulty.
 pub const CONFIG: u8 = 78;

@@ -1,19 +1,19 @@
-//! Work that may hang, off the loop: each piece in a thread of its own. The runtime has threads for that, too, but ends the process when
-//! the system gives it none. How many there are at once is for the callers to limit.
+//! Runs work that may hang outside the loop, each piece in its own thread. The runtime's blocking pool is not used,
+//! because it ends the process if no thread can be started. Callers must limit the number of threads.
 
 use std::io;
 
 use tokio::sync::oneshot;
 
-/// Does `work` in a thread called `name`. Cancelling this does not cancel the work, whose outcome is lost then.
+/// Runs `work` in a thread named `name`. Cancelling this does not cancel the work, but loses its result.
 ///
 /// # Errors
-/// The system has no thread to give.
+/// Fails if no thread can be started.
 pub async fn run<T: Send + 'static>(name: &'static str, work: impl FnOnce() -> T + Send + 'static) -> io::Result<T> {
     let (done, outcome) = oneshot::channel();
-    // It must not end while it is being detached: glibc may read its stack then, which is given back at once in a worker.
+    // The thread must not exit while it is being detached. glibc may read its stack then, which a worker frees at once.
     let (detached, may_end) = oneshot::channel::<()>();
-    // Not joined: it may outlive the loop. Nobody may wait any more when it is done.
+    // The thread is not joined, because it may outlive the loop. The receiver may be gone when it finishes.
     spawn(name, move || {
         drop(done.send(work()));
         let _ = may_end.blocking_recv();
@@ -22,10 +22,10 @@ pub async fn run<T: Send + 'static>(name: &'static str, work: impl FnOnce() -> T
     outcome.await.map_err(io::Error::other)
 }
 
-/// Starts a thread that nobody waits for.
+/// Starts a detached thread.
 ///
 /// # Errors
-/// The system has none to give.
+/// Fails if no thread can be started.
 pub fn spawn(name: &str, work: impl FnOnce() + Send + 'static) -> io::Result<()> {
     std::thread::Builder::new().name(name.to_owned()).spawn(work).map(drop)
 }

@@ -1,7 +1,8 @@
-//! What this process is called: its short name, as `ps -o comm`, `top` and plain `pgrep` show it, and its title, which `ps` and `pgrep -f` show in
-//! place of its command line. Whoever starts a program chooses that as `argv[0]`; one that was forked writes it itself.
+//! The names of this process: its short name, shown by `ps -o comm`, `top` and plain `pgrep`, and its title, shown by
+//! `ps` and `pgrep -f` instead of the command line. A started program gets its title as `argv[0]`, and a forked one
+//! writes it itself.
 //!
-//! Best effort, all of it: names are for the reader of a list, so a failure is no one's concern.
+//! Everything here is best effort, because the names are only for display.
 
 use hastmon_core::config::MAX_NAME_LEN;
 
@@ -29,27 +30,28 @@ pub fn set_short_name() {}
 /// The longest title: that of a worker, whose resource has the longest name.
 const MAX_TITLE: usize = MAX_NAME_LEN + 32;
 
-/// The last argument of a program that will call [`Title::set`]: titles are written over the command line, and go no further than that.
+/// The padding to pass as the last argument to a program that will call [`Title::set`]. Titles overwrite the command
+/// line and cannot be longer.
 #[must_use]
 pub fn room() -> String {
     " ".repeat(MAX_TITLE)
 }
 
-/// Where the title of this process is, and of those that it forks.
+/// The location of the title of this process and of those that it forks.
 #[derive(Debug)]
 pub struct Title {
-    /// Where the system reads the command line in the memory of this process.
+    /// The address range of the command line in this process's memory.
     #[cfg(target_os = "linux")]
     line: Option<std::ops::Range<u64>>,
 }
 
 #[cfg(target_os = "linux")]
 impl Title {
-    /// Of a program that was started with [`room`].
+    /// Locates the title of a program that was started with [`room`].
     #[must_use]
     pub fn find() -> Self {
         let stat = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
-        // Where the command line begins and ends are fields 48 and 49, and the first of these is the third.
+        // The start and end of the command line are fields 48 and 49, and the iterator starts at field 3.
         let numbers = stat_fields(&stat).into_iter().flatten().skip(48 - 3).map_while(|field| field.parse().ok());
         let line = match numbers.take(2).collect::<Vec<u64>>()[..] {
             [start, end] if start < end => Some(start..end),
@@ -77,7 +79,7 @@ impl Title {
 
 #[cfg(not(target_os = "linux"))]
 impl Title {
-    /// Of any program: the system keeps titles itself.
+    /// Nothing needs locating, because the system stores titles itself.
     #[must_use]
     pub const fn find() -> Self {
         Self {}

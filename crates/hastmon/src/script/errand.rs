@@ -1,4 +1,5 @@
-//! The end of a script that is no hook: `fence` or `notify`. What it says is read whatever it is, so that no full pipe keeps it from its work.
+//! Waits for a script that is not a hook: `fence` or `notify`. Its standard error is always drained, so that a full
+//! pipe cannot block it.
 
 use std::convert::Infallible;
 
@@ -9,10 +10,10 @@ use tokio::process::{Child, ChildStderr};
 
 use super::{group_of, how_ended, printable};
 
-/// Bytes of what it says on standard error that are told with its failure.
+/// The number of bytes of standard error that are reported with a failure.
 const MAX_SAID: usize = 1024;
 
-/// How it has ended, and what it said on standard error. It is killed when `cut` gives a reason.
+/// Waits for the script, and returns its exit and its standard error output. The script is killed when `cut` completes.
 pub(crate) async fn end<Why>(mut child: Child, cut: impl Future<Output = Why>) -> (Result<Exit, Why>, Vec<String>) {
     let (mut errors, mut said) = (child.stderr.take(), Vec::new());
     let ended = tokio::select! {
@@ -22,19 +23,20 @@ pub(crate) async fn end<Why>(mut child: Child, cut: impl Future<Output = Why>) -
         never = read(errors.as_mut(), &mut said) => match never {},
     };
     if let Some(group) = group_of(&child).filter(|_| ended.is_err()) {
-        // Fails only when the group is gone.
+        // Fails only if the group is already gone.
         let _ = kill_process_group(group, Signal::KILL);
-        // One that is dropped has the runtime listen for CHLD, which would wake all workers (`guardian::prepare`).
+        // Dropping the child would make the runtime listen for SIGCHLD, which would wake all workers
+        // (`guardian::prepare`).
         tokio::spawn(async move { child.wait().await });
     }
-    // What it said last may not have been looked at yet.
+    // The last output may not have been read yet.
     let mut last = [0; MAX_SAID];
     let read = errors.map_or(0, |errors| rustix::io::read(&errors, &mut last).unwrap_or(0));
     said.extend(last.iter().take(read.min(MAX_SAID - said.len())));
     (ended, printable::lines(&said))
 }
 
-/// Reads all that it says, and keeps the beginning.
+/// Reads all output, and keeps its beginning.
 async fn read(errors: Option<&mut ChildStderr>, said: &mut Vec<u8>) -> Infallible {
     if let Some(errors) = errors {
         let _ = errors.take(MAX_SAID as u64).read_to_end(said).await;

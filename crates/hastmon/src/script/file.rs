@@ -1,4 +1,5 @@
-//! What is wrong with a script that does not start: what the system says, how it was saved, and its first line. Looks at the file; never runs it.
+//! Diagnoses a script that does not start, from the system's error, the file's encoding and its first line. Never runs
+//! the script.
 
 use std::borrow::Cow;
 use std::fs::File;
@@ -10,28 +11,28 @@ use rustix::io::Errno;
 
 use super::printable;
 
-/// How much of a script is looked at, in bytes. Editors save all lines in the same way.
+/// The number of bytes examined. Editors save all lines in the same way.
 const MAX_READ: u64 = 64 << 10;
-/// What programs begin with (ELF): the kernel runs them without a first line.
+/// The magic number of ELF programs, which the kernel runs without a `#!` line.
 const PROGRAM: &[u8] = b"\x7fELF";
 const INTERPRETED: &[u8] = b"#!";
 
-/// What is wrong.
+/// A fault in a script file.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Fault {
-    /// The kernel and the shell take the CR for a part of the line.
+    /// The kernel and the shell treat the CR as part of the line.
     #[error("it was saved with the line ends of Windows (CR LF): save it with LF alone, as dos2unix does")]
     WindowsLines,
     /// The kernel does not find `#!` at the start.
     #[error("it begins with a byte order mark, so its first line does not count: save it as UTF-8 without one")]
     ByteOrderMark,
-    /// No shell reads it.
+    /// No shell reads UTF-16.
     #[error("it was saved in UTF-16: save it as UTF-8")]
     Utf16,
-    /// Some ways to start it need one.
+    /// Some ways of starting a script need a `#!` line.
     #[error("it has no first line such as #!/bin/sh")]
     NoFirstLine,
-    /// It is to be run by something that is not there.
+    /// The interpreter does not exist.
     #[error("its first line asks for {0}, which is not there")]
     NoInterpreter(String),
     /// Its interpreter is there, but cannot be run.
@@ -44,10 +45,10 @@ pub(crate) enum Fault {
 pub(crate) struct ScriptFile(Vec<u8>);
 
 impl ScriptFile {
-    /// Reads it.
+    /// Reads the beginning of the file.
     ///
     /// # Errors
-    /// The file cannot be read.
+    /// Fails if the file cannot be read.
     pub(crate) fn read(path: &Path) -> io::Result<Self> {
         let mut text = Vec::new();
         // A pipe of that name must not block the reader.
@@ -56,7 +57,7 @@ impl ScriptFile {
         Ok(Self(text))
     }
 
-    /// What is wrong with it.
+    /// The fault of the script, if any.
     pub(crate) fn fault(&self) -> Option<Fault> {
         let can_run = |path: &str| Path::new(path).is_file() && access(path, Access::EXEC_OK).is_ok();
         fault_of(&self.0, can_run).map(|fault| match fault {
@@ -65,7 +66,7 @@ impl ScriptFile {
         })
     }
 
-    /// What it says; nothing if it is a program.
+    /// The text of the script; empty for a binary program.
     pub(crate) fn text(&self) -> Cow<'_, str> {
         if self.0.starts_with(PROGRAM) { Cow::Borrowed("") } else { String::from_utf8_lossy(&self.0) }
     }
@@ -81,7 +82,7 @@ pub(crate) fn why_it_cannot_start(path: &Path) -> Option<String> {
         }
         Ok(_) => {}
     }
-    // A line end of Windows further down may be data.
+    // Check only the first line, because a later CR LF may be data.
     let script = ScriptFile::read(path).ok()?;
     let first = ScriptFile(script.0.split_inclusive(|byte| *byte == b'\n').next()?.to_vec());
     first.fault().filter(|fault| !matches!(fault, Fault::NoFirstLine)).map(|fault| fault.to_string())
@@ -106,9 +107,9 @@ fn fault_of(text: &[u8], exists: impl Fn(&str) -> bool) -> Option<Fault> {
     (!exists(&interpreter)).then(|| Fault::NoInterpreter(printable::line(&interpreter)))
 }
 
-/// Which file, what the system says, and what to look at.
+/// Describes a failed start: the file, the system's error, and what to check.
 pub(crate) fn why_not_started(exec: &str, error: &io::Error) -> String {
-    // The kernel says NOENT of an interpreter, too, and of one with a CR at the end of its name.
+    // The kernel also returns `NOENT` for a missing interpreter, or one whose name ends in a CR.
     if matches!(Errno::from_io_error(error), Some(Errno::NOENT | Errno::NOEXEC))
         && let Some(fault) = ScriptFile::read(Path::new(exec)).ok().and_then(|script| script.fault())
     {

@@ -1,4 +1,4 @@
-//! What a call of a script prints: it goes into the log line by line, and its last lines come with the end of the call.
+//! The output of a hook run. It is logged line by line, and its last lines are returned with the result.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{HashMap, VecDeque};
@@ -13,27 +13,26 @@ use tokio::net::unix::pipe;
 
 use super::printable;
 
-/// Lines of one call that go to the log. What a script prints beyond is read and counted, so that it need not wait, but nobody reads
-/// thousands of lines at night.
+/// The maximum number of logged lines per run. Further output is read and counted, so that the script does not block.
 const MAX_LINES: u64 = 100;
-/// Bytes of one line that go to the log.
+/// The maximum number of logged bytes per line.
 const MAX_LINE: usize = 1024;
-/// How much is read at once.
+/// The size of one read.
 const CHUNK: usize = 1024;
-/// Of what has been printed when a call ends, so many chunks are looked at before its end is told: as much as a pipe holds.
+/// The maximum number of chunks read when a run ends, before its result is reported. This is the capacity of a pipe.
 const LAST_CHUNKS: usize = 64;
-/// The last lines of a call that come with its end: why it failed stands there.
+/// The number of last lines returned with the result. They usually say why it failed.
 const TAIL_LINES: usize = 10;
-/// Bytes of each of them.
+/// The maximum number of bytes of each returned line.
 const TAIL_LINE: usize = 512;
-/// What a call prints is read when it has run for so long, or has ended. Most have ended by then, and cost no look in between.
+/// Output is first read after this time, or when the run ends. Most runs end sooner and need no extra read.
 const READ_AFTER: Duration = Duration::from_millis(20);
 
-/// What a hook prints.
+/// The output of a hook.
 #[derive(Debug)]
 pub(crate) struct Output {
     reader: OwnedFd,
-    /// Everybody has closed it, and all of it is logged.
+    /// All writers have closed the pipe, and all output is logged.
     is_over: Cell<bool>,
     lines: RefCell<Lines>,
 }
@@ -55,7 +54,7 @@ impl Output {
         Self { reader, is_over: Cell::default(), lines: RefCell::new(lines) }
     }
 
-    /// What parts say that fail to start or to stop is told by the end of the call, and need not stand in the log twice.
+    /// Skips logging the errors of parts that fail to start or stop. The result of the run reports them.
     pub(crate) fn of(mut self, exec: &Program) -> Self {
         let lines = self.lines.get_mut();
         if matches!(lines.hook, Hook::Start | Hook::Stop | Hook::Kill) {
@@ -64,8 +63,8 @@ impl Output {
         self
     }
 
-    /// Puts it into the log, line by line, until the last process that holds it has closed it: a service that the hook has started may do so
-    /// for as long as it runs, and must not be stopped by a pipe that nobody reads.
+    /// Logs the output line by line until the last writer closes the pipe. A service that the hook started may hold it
+    /// as long as it runs, and must not block on an unread pipe.
     pub(crate) async fn log(&self) {
         tokio::time::sleep(READ_AFTER).await;
         let reader = match self.reader.try_clone().and_then(pipe::Receiver::from_owned_fd) {
@@ -80,17 +79,17 @@ impl Output {
             if self.is_over() {
                 break;
             }
-            // A script that prints without end is not alone in this process.
+            // Yield, so that a script that prints endlessly does not starve other tasks.
             tokio::task::yield_now().await;
         }
     }
 
-    /// Whether everybody has closed it, and all of it is logged.
+    /// Whether all writers have closed the pipe, and all output is logged.
     pub(crate) const fn is_over(&self) -> bool {
         self.is_over.get()
     }
 
-    /// Takes a piece of what has been printed; says whether there was one.
+    /// Reads one chunk of output. Returns whether there was one.
     fn read(&self, read: impl FnOnce(&mut [u8]) -> io::Result<usize>) -> bool {
         let mut chunk = [0; CHUNK];
         match read(&mut chunk) {
@@ -108,10 +107,10 @@ impl Output {
         }
     }
 
-    /// The last lines of what has been printed by now, all of which is read first.
+    /// Reads the pending output, and returns its last lines.
     pub(crate) fn tail(&self) -> Vec<String> {
         for _ in 0..LAST_CHUNKS {
-            // Not by way of the runtime, which may not have noticed yet that there is something.
+            // Read directly, because the runtime may not have noticed the data yet.
             if !self.read(|chunk| Ok(rustix::io::read(&self.reader, chunk)?)) {
                 break;
             }
@@ -121,7 +120,8 @@ impl Output {
 }
 
 thread_local! {
-    /// What `status` has said of each resource the last time: it is called at each heartbeat, and what it says again is not told again.
+    /// The last output of `status` for each resource. It runs at each heartbeat, so repeated lines are not logged
+    /// again.
     static SAID: RefCell<HashMap<String, VecDeque<String>>> = RefCell::default();
 }
 
@@ -129,9 +129,9 @@ thread_local! {
 struct Lines {
     resource: String,
     hook: Hook,
-    /// The last lines of the call before, if they are not to be repeated.
+    /// The last lines of the previous run, if they must not be logged again.
     before: VecDeque<String>,
-    /// Names of parts whose faults are told when the call is over.
+    /// The names of the parts whose faults are reported when the run ends.
     told_at_end: Vec<String>,
     line: Vec<u8>,
     cut: bool,
@@ -180,7 +180,7 @@ impl Lines {
         }
     }
 
-    /// The last lines, and what stands on one that has no end yet.
+    /// The last lines, including an unfinished one.
     fn tail(&self) -> Vec<String> {
         let open = (!self.line.is_empty()).then(|| clipped(&self.text()));
         let all: Vec<String> = self.tail.iter().cloned().chain(open).collect();
@@ -262,7 +262,7 @@ mod tests {
             let tail = output.tail();
             assert_eq!((tail.len(), tail[0].as_str(), tail[8].as_str()), (TAIL_LINES, "line 21", "line 29"));
             assert!(tail[9].starts_with("no such x") && tail[9].len() == TAIL_LINE);
-            // What comes later, when a service has been left behind, is still read.
+            // Later output, from a service that was left running, is still read.
             writeln!(writer, "\nlater").unwrap();
             drop(writer);
             output.log().await;

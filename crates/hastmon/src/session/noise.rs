@@ -1,10 +1,11 @@
-//! The encryption of a session of protocol 1: `Noise_NNpsk2_25519_ChaChaPoly_SHA256`. Turns lists into sealed lists and back; reads and writes
-//! nothing, and never shows a secret.
+//! The encryption of a protocol 1 session: `Noise_NNpsk2_25519_ChaChaPoly_SHA256`. Seals and unseals lists, does no
+//! I/O, and never prints a secret.
 //!
-//! A sealed list has one pair, `noise`, with a Noise message whose payload is the encoded list. In the first message of a connection `noise`
-//! stands beside the other fields, with an empty payload: they are its prologue, so that whoever changes one is found out. `psk2` mixes the
-//! key into the answer: the first message proves nothing about its sender (but by a tag), the answer proves the answerer, and the first sealed list after
-//! it the caller. All of it depends on fresh numbers of both sides, so a recording is worth nothing.
+//! A sealed list has one pair, `noise`, with a Noise message whose payload is the encoded list. In the first message of
+//! a connection, `noise` has an empty payload and accompanies the other fields. They are its prologue, so any change to
+//! them is detected. `psk2` mixes the key into the answer. The first message therefore proves nothing about its sender
+//! (except by a tag), the answer authenticates the server, and the next sealed list authenticates the client. Both
+//! sides contribute fresh random values, so a replay is useless.
 
 use hastmon_core::config::{Key, Secret};
 use hastmon_core::wire::Lacks;
@@ -19,58 +20,59 @@ use zeroize::Zeroizing;
 use super::SessionError;
 use crate::net::NetError;
 
-/// What both sides must mean: it is part of every key and of every prologue.
+/// The protocol name. It is part of every derived key and every prologue.
 const PROTOCOL: &[u8] = b"hastmon protocol 1";
-/// The number of the version, again for the key.
+/// The protocol version, also used in the key derivation.
 const VERSION: u8 = 1;
 const PATTERN: &str = "Noise_NNpsk2_25519_ChaChaPoly_SHA256";
-/// Where the key goes in, by the pattern's name.
+/// The position of the pre-shared key, as given by the pattern's name.
 const PSK_PLACE: u8 = 2;
 
 /// The field of a first message that names the resource, to which the key is bound.
 const RESOURCE: &str = "resource";
-/// The field of an answer with the same answer once more, sealed by the other one of two secrets.
+/// The field with a second copy of the answer, sealed with the other of two secrets.
 const NOISE_TOO: &str = "noise2";
 
-/// What a handshake message adds to its payload: a public key and a tag.
+/// The overhead of a handshake message: a public key and a tag.
 const HANDSHAKE_OVERHEAD: usize = 32 + 16;
-/// What any later message adds: a tag.
+/// The overhead of any later message: a tag.
 const TAG_SIZE: usize = 16;
 
-/// Messages in one direction of one session. The counter that must never wrap has 64 bits: this is far from it, and with a message every
-/// millisecond still 34 years.
+/// The maximum number of messages per direction and session. It is far below the 64-bit counter that must never wrap,
+/// and lasts 34 years at one message per millisecond.
 const MAX_MESSAGES: u64 = 1 << 40;
 
-/// A caller's side, between its first message and the answer.
+/// The client's side of a handshake, between its first message and the answer.
 pub(super) struct Handshake {
-    /// Boxed: each future that waits for the answer would have room for it, with a key or without.
+    /// Boxed, or every future that waits for an answer would reserve space for it, even without a key.
     state: Box<HandshakeState>,
-    /// Of each secret that is good here, that of the file first.
+    /// The pre-shared key of each valid secret, the configured one first.
     psks: Vec<Psk>,
 }
 
 impl Handshake {
-    /// Begins; gives the first message to send: `hello` with its `noise`.
+    /// Starts a handshake. Also returns the first message to send: `hello` with its `noise` field.
     #[inline(never)]
     pub(super) fn begin(key: &Key, hello: &List) -> Result<(Self, List), SessionError> {
         let hello = without_noise(hello);
         fitting(&hello)?;
         let psks = derive_all(key, &hello)?;
-        // It plays no part before the answer.
+        // The key is not used before the answer.
         let psk = psks.first().ok_or(SessionError::Mismatch)?;
         let mut state = builder(psk, &prologue(&hello))?.build_initiator().map_err(SessionError::Noise)?;
         let message = write(HANDSHAKE_OVERHEAD, &[], |payload, out| state.write_message(payload, out))?;
         Ok((Self { state: Box::new(state), psks }, hello.with_u8s(NOISE, &message)))
     }
 
-    /// Ends with the sealed answer; gives what it says, and whether only the secret before opens it.
+    /// Completes the handshake with the sealed answer. Returns the cipher, the answer, and whether only the previous
+    /// secret opened it.
     #[inline(never)]
     pub(super) fn finish(self, sealed: &List) -> Result<(Cipher, List, bool), SessionError> {
         let Self { mut state, psks } = self;
         for (at, psk) in psks.iter().enumerate() {
             state.set_psk(PSK_PLACE.into(), psk.as_slice()).map_err(SessionError::Noise)?;
             for message in [NOISE, NOISE_TOO].into_iter().filter_map(|name| sealed.u8s(name)) {
-                // What it could not read leaves no trace in the state.
+                // A failed read leaves the state unchanged.
                 if let Ok(answer) = read(message, |message, out| state.read_message(message, out)) {
                     let state = state.into_transport_mode().map_err(SessionError::Noise)?;
                     return Ok((Cipher { state }, decode(&answer)?, at > 0));
@@ -81,8 +83,9 @@ impl Handshake {
     }
 }
 
-/// The other side: takes `noise` of the first message and gives the sealed answer. With two secrets it is sealed by each, because the first message does not
-/// show which of them the caller has; what it says next does. There is a cipher for each, that of the file first.
+/// The server's side: takes the `noise` of the first message and returns the sealed answer. With two secrets the answer
+/// is sealed with each, because only the client's next message shows which one it has. There is one cipher per secret,
+/// the configured one first.
 pub(super) fn respond(
     key: &Key,
     first: &List,
@@ -96,13 +99,13 @@ pub(super) fn respond(
         ciphers.push(cipher);
         messages.push(sealed);
     }
-    // Earlier versions read the first one alone, and call again: by chance it is the right one soon.
+    // Randomize the order. Earlier versions read only the first copy and reconnect, so they soon get the right one.
     if messages.len() > 1 && getrandom::u64().is_ok_and(|number| number % 2 == 0) {
         messages.reverse();
     }
     let both = [NOISE, NOISE_TOO].into_iter().zip(&messages);
     let both = both.fold(List::new(), |list, (name, message)| list.with_u8s(name, message));
-    // A long answer has room for one; whoever asks again gets the other one some time.
+    // A long answer fits only once. A client that retries eventually gets the other copy.
     let sealed = match (frame::encode(Version::V1, &both, NETWORK_LIMIT), messages.first()) {
         (Err(_), Some(one)) => List::new().with_u8s(NOISE, one),
         _ => both,
@@ -120,7 +123,7 @@ fn respond_by(psk: &Psk, hello: &List, message: &[u8], answer: &List) -> Result<
     Ok((Cipher { state }, sealed))
 }
 
-/// Both directions of a session whose handshake is over. Its counters make every message good for one place only.
+/// Both directions of an established session. Its counters make each message valid at one position only.
 pub(super) struct Cipher {
     state: TransportState,
 }
@@ -144,7 +147,7 @@ impl Cipher {
     }
 }
 
-/// The encoded list, when it may be sent.
+/// Encodes a list, or fails if it is too large to send.
 pub(super) fn fitting(list: &List) -> Result<Vec<u8>, SessionError> {
     let bytes = list.encode();
     if bytes.len() > PLAINTEXT_LIMIT {
@@ -153,22 +156,22 @@ pub(super) fn fitting(list: &List) -> Result<Vec<u8>, SessionError> {
     Ok(bytes)
 }
 
-/// What a secret comes to for one resource.
+/// The pre-shared key derived from a secret for one resource.
 type Psk = Zeroizing<[u8; 32]>;
 
-/// Of each secret that is good, that of the file first.
+/// Derives the key of each valid secret, the configured one first.
 fn derive_all(key: &Key, hello: &List) -> Result<Vec<Psk>, SessionError> {
     key.secrets().map(|secret| derive(secret, hello)).collect()
 }
 
-/// HKDF-SHA256 of the secret, bound to the protocol and to the resource: a key that several resources share makes sessions of one worth
-/// nothing for another. The algorithm of a key plays no part.
+/// HKDF-SHA256 of the secret, bound to the protocol and the resource. If resources share a secret, a session of one is
+/// useless for another. The key's algorithm setting is not used.
 fn derive(secret: &Secret, hello: &List) -> Result<Psk, SessionError> {
     let resource = hello.str(RESOURCE).ok_or_else(|| NetError::from(Lacks(RESOURCE.into())))?;
     let mut psk = Zeroizing::new([0; 32]);
     Hkdf::<Sha256>::new(Some(PROTOCOL), secret.as_bytes())
         .expand_multi_info(&[&[VERSION], resource.as_bytes()], psk.as_mut())
-        // Only a length that no SHA256 can give is refused, and this one is fixed.
+        // This fails only for an output length that SHA256 cannot give, and the length is fixed.
         .map_err(|_| SessionError::Mismatch)?;
     Ok(psk)
 }
@@ -190,7 +193,7 @@ pub(super) fn without_noise(list: &List) -> List {
     others.fold(List::new(), |list, (name, value)| list.with(name, value.clone()))
 }
 
-/// A Noise message of this payload.
+/// Builds a Noise message with this payload.
 fn write(
     overhead: usize,
     payload: &[u8],
@@ -202,7 +205,7 @@ fn write(
     Ok(message)
 }
 
-/// The payload of a Noise message. Whatever is wrong with it comes to the same: it was not made for this place with this key.
+/// The payload of a Noise message. Every failure means the same: it was not made with this key for this position.
 fn read(
     message: &[u8],
     with: impl FnOnce(&[u8], &mut [u8]) -> Result<usize, snow::Error>,

@@ -1,4 +1,5 @@
-//! Sessions over streams in memory, with somebody in the middle who reads, changes, swaps and repeats.
+//! Tests of sessions over in-memory streams, with a man in the middle that reads, changes, reorders and repeats
+//! messages.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -30,7 +31,7 @@ fn run<T>(work: impl Future<Output = T>) -> T {
     runtime.block_on(async { tokio::time::timeout(Duration::from_secs(30), work).await.unwrap() })
 }
 
-/// What becomes of the message with this number in one direction.
+/// Transforms the message with the given index in one direction.
 type Change = Box<dyn FnMut(usize, List) -> Vec<List> + Send>;
 
 fn nothing() -> Change {
@@ -67,7 +68,7 @@ async fn respond(mut stream: DuplexStream, key: Option<Key>) -> Answered {
     Session::answer(stream, &first, said(7), key.as_ref()).await
 }
 
-/// Both sides of a new connection, with somebody in the middle of it.
+/// Opens both sides of a new connection, with a man in the middle.
 async fn meet(keys: [Option<&str>; 2], up: Change, down: Change) -> (Opened, Answered) {
     meet_by(keys.map(|secret| secret.map(key)), up, down).await
 }
@@ -89,7 +90,7 @@ async fn meet_undisturbed(keys: [Option<&str>; 2]) -> (Session<DuplexStream>, Se
     (ours, answered.unwrap())
 }
 
-/// Nothing at the side that answers knows of tags: it reads a first message as the versions before them do.
+/// The server side ignores tags here, and reads the first message as earlier versions do.
 #[test]
 fn a_first_message_with_a_tag_is_answered_by_who_knows_none() {
     run(async {
@@ -121,7 +122,7 @@ fn both_sides_say_what_they_like_with_a_key_and_without() {
     });
 }
 
-/// A key with the secret before it.
+/// A key with its previous secret.
 fn after(secret: &str, former: &str) -> Key {
     Key { former: Some(key(former).secret), ..key(secret) }
 }
@@ -139,7 +140,7 @@ fn nodes_understand_each_other_in_whatever_order_they_get_a_new_secret() {
             (after("third", "old"), both(), Theirs::Unknown),
         ];
         for (caller, called, expected) in cases {
-            // Which secret stands first in an answer is a matter of chance.
+            // Repeat, because the order of the two secrets in an answer is random.
             for _ in 0..8 {
                 let (ours, theirs) = duplex(1 << 20);
                 let (opened, answered) =
@@ -159,7 +160,7 @@ fn nodes_understand_each_other_in_whatever_order_they_get_a_new_secret() {
     });
 }
 
-/// It reads `noise` alone, and says nothing when it proves to have the key.
+/// An earlier version reads only `noise`, and sends an empty proof.
 #[test]
 fn an_earlier_version_is_understood_with_either_secret_when_it_calls_again() {
     run(async {
@@ -279,7 +280,7 @@ fn a_first_message_with_a_changed_added_or_missing_field_is_refused() {
     });
 }
 
-/// Whoever knows no key can make a Noise message 1 for any fields: the answer is then lost on it.
+/// Anyone can make a Noise message 1 for any fields, but cannot read the answer without the key.
 #[test]
 fn a_first_message_by_somebody_without_the_key_opens_no_session() {
     run(async {
@@ -289,7 +290,7 @@ fn a_first_message_by_somebody_without_the_key_opens_no_session() {
         ours.shutdown().await.unwrap();
         let answered = respond(theirs, Some(key("one"))).await;
         assert!(matches!(answered, Err(SessionError::Unproven)), "{answered:?}");
-        // A node with another secret says so before it hangs up.
+        // A node with another secret would say so before it disconnects.
         assert!(!answered.unwrap_err().secrets_differ());
     });
 }
@@ -355,7 +356,7 @@ async fn received_through(change: Change) -> Vec<u64> {
     }
 }
 
-// Number 0 is the first message, 1 the proof, 2 to 4 what is said.
+// Message 0 is the first message, 1 is the proof, and 2 to 4 are the payload.
 #[test]
 fn a_changed_message_ends_the_session() {
     run(async { assert_eq!(received_through(flip(3)).await, [1]) });
@@ -450,21 +451,21 @@ fn an_announced_size_above_the_limit_ends_it_before_it_is_read() {
 fn cancelling_a_receive_or_a_send_at_any_point_loses_nothing() {
     run(async {
         let key = key("one");
-        // Room for a few bytes only: every message takes many steps, and each step is cancelled.
+        // The buffer holds only a few bytes, so every message takes many steps, and each step is cancelled.
         let (ours, theirs) = duplex(7);
         let (opened, theirs) =
             tokio::join!(Session::open(ours, hello(), Some(&key)), respond(theirs, Some(key.clone())));
         let (mut ours, mut theirs) = (opened.unwrap().0, theirs.unwrap());
         let mut received = Vec::new();
         for number in 1..=5 {
-            // Begun and cancelled at once; the rest goes out with the next one.
+            // Start a send and cancel it at once. The rest goes out with the next flush.
             let list = said(number);
             tokio::select! {
                 biased;
                 _ = ours.send(&list) => panic!("there is no room"),
                 () = std::future::ready(()) => {}
             }
-            // While the next one is begun, the receiver is cancelled again and again.
+            // Cancel the receiver repeatedly while the rest is being sent.
             let flush = async {
                 ours.open.as_mut().unwrap().flush().await.unwrap();
             };
@@ -529,7 +530,7 @@ fn any_stream() -> impl Strategy<Value = Vec<u8>> {
 }
 
 proptest! {
-    // Each case opens several sessions, which an unoptimized build takes its time for.
+    // Use few cases, because each opens several sessions, which is slow in an unoptimized build.
     #![proptest_config(ProptestConfig::with_cases(64))]
     #[test]
     fn any_bytes_at_any_point_are_an_error_and_no_panic(bytes in any_stream()) {
@@ -550,7 +551,7 @@ proptest! {
                     assert!(!keyed);
                     while session.recv().await.is_ok() {}
                 }
-                // In the place of what is said in an open session.
+                // Send the bytes inside an open session.
                 let (ours, theirs) = duplex(1 << 20);
                 let (opened, answered) =
                     tokio::join!(Session::open(ours, hello(), key.as_ref()), respond(theirs, key.clone()));

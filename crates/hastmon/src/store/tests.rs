@@ -1,4 +1,4 @@
-//! The store against crashes, full and read-only disks, garbage, and other daemons.
+//! Tests of the store with crashes, full and read-only disks, garbage, and other daemons.
 
 use std::fs::Permissions;
 use std::os::unix::fs::symlink;
@@ -11,7 +11,7 @@ use super::*;
 use crate::os::clock;
 use hastmon_core::lease::Voters;
 
-/// A state directory that is not there yet.
+/// The path of a state directory that does not exist yet.
 pub(super) fn directory() -> (TempDir, PathBuf) {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("state");
@@ -117,7 +117,7 @@ fn a_write_that_was_cut_short_anywhere_leaves_the_old_record() {
         let new = record(2).to_text();
         for size in 0..=new.len() {
             old.iter().for_each(|old| store.write("web", old).unwrap());
-            // What a crash leaves at each step before the rename.
+            // Simulate what a crash leaves at each step before the rename.
             fs::write(path.join("vote.web~"), &new[..size]).unwrap();
             assert_eq!(store.read("web").unwrap(), old);
             assert_eq!(store.read("web~").unwrap(), None);
@@ -178,7 +178,7 @@ fn a_holder_with_too_long_a_name_is_not_recorded() {
     assert_eq!(store.read("web").unwrap(), None);
 }
 
-/// Runs an ignored test of this file as a process of its own, by way of `wrapper`.
+/// Runs an ignored test of this file in its own process, through `wrapper`.
 fn child(wrapper: &[&str], test: &str, directory: &Path) -> Command {
     let program = std::env::current_exe().unwrap();
     let mut words = wrapper.iter().map(std::ffi::OsStr::new).chain([program.as_os_str()]);
@@ -206,7 +206,7 @@ fn a_daemon_killed_at_any_moment_leaves_a_record_that_can_be_read() {
         while !is_under_way() {
             assert!(clock::now().since(start) < Duration::from_secs(30));
         }
-        // Somewhere else in a write each time.
+        // Kill the child at a different point of a write each time.
         let until = clock::now() + Duration::from_micros(round * 97);
         while clock::now() < until {}
         child.kill().unwrap();
@@ -266,7 +266,7 @@ fn fills_its_disk() {
     fs::remove_file(path.join("filler")).unwrap();
     store.write("web", &record(3)).unwrap();
 
-    // Itself again, on top of itself: the one below cannot become read-only while the lock is open.
+    // Bind-mount the directory onto itself, because the original mount cannot become read-only while the lock is open.
     let on_top = r#"mount --bind "$0" "$0" && mount -o remount,bind,ro "$0""#;
     assert!(Command::new("sh").arg("-c").arg(on_top).arg(&path).status().unwrap().success());
     let error = store.write("web", &record(4)).unwrap_err().to_string();

@@ -1,4 +1,5 @@
-//! Writes votes in threads of their own, so that no loop waits for a disk. Keeps the order of the writes of a resource; decides nothing.
+//! Writes records in separate threads, so that the loop never waits for the disk. Writes of one resource keep their
+//! order.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io;
@@ -11,48 +12,48 @@ use tokio::sync::mpsc;
 
 use super::{Store, StoreError};
 
-/// Disks and file systems sync several files at once in the time of one: a node that dies leaves the votes of all its resources to be given
-/// at once.
+/// The number of writer threads. File systems sync several files in the time of one, and a dead node makes all its
+/// resources need new votes at once.
 const THREADS: usize = 4;
-/// Votes that may wait for each thread. Candidates ask again, so that a refusal costs time and nothing else.
+/// The maximum number of queued writes per thread. Candidates retry, so a refusal costs only time.
 const MAX_WAITING: usize = 256;
-/// What is written and not yet taken note of.
+/// The maximum number of results that the loop has not yet received.
 const MAX_WRITTEN: usize = 64;
 
-/// The way to the threads. When it is dropped, they write what waits, and end.
+/// The handle to the writer threads. When it is dropped, they finish their queues and exit.
 #[derive(Debug)]
 pub(crate) struct Writer {
     threads: Vec<SyncSender<Job>>,
 }
 
-/// A write that is asked for.
+/// A requested write.
 #[derive(Debug)]
 pub(crate) struct Job {
-    /// Tells it from others.
+    /// Identifies the write.
     pub(crate) id: u64,
-    /// What it is about.
+    /// The resource that the record belongs to.
     pub(crate) resource: String,
     pub(crate) what: What,
 }
 
-/// What is to be written.
+/// The contents of a write.
 #[derive(Debug)]
 pub(crate) enum What {
     Vote(Record),
-    /// The text of a pause.
+    /// The text of a pause record.
     Pause(String),
-    /// The text of the names that are known. They are of no resource.
+    /// The text of the cached host names, which belong to no resource.
     Names(String),
 }
 
-/// What has become of a write: as of [`Store::write`].
+/// A finished write, with a result as from [`Store::write`].
 pub(crate) type Written = (Job, Result<(), StoreError>);
 
 impl Writer {
-    /// Starts the threads; what they have written is heard from the receiver, which must be listened to.
+    /// Starts the threads. The results arrive at the returned receiver, which must be read.
     ///
     /// # Errors
-    /// The system has no thread left.
+    /// Fails if no thread can be started.
     pub(crate) fn start(store: &Arc<Store>) -> io::Result<(Self, mpsc::Receiver<Written>)> {
         let (news, written) = mpsc::channel(MAX_WRITTEN);
         let start = || {
@@ -65,8 +66,8 @@ impl Writer {
         Ok((Self { threads }, written))
     }
 
-    /// Has something written; it comes back with the result. Writes of one resource are done one after the other, in the order in which they were asked for.
-    /// When too many wait, nothing will be written, and it comes back at once.
+    /// Queues a write, whose result arrives at the receiver. Writes of one resource are done in order. If the queue is
+    /// full, the job is returned at once and not written.
     pub(crate) fn write(&self, job: Job) -> Option<Job> {
         let mut hasher = DefaultHasher::new();
         job.resource.hash(&mut hasher);
@@ -83,7 +84,7 @@ fn work(store: &Store, waiting: &Receiver<Job>, news: &mpsc::Sender<Written>) {
             What::Pause(text) => store.write_pause(&job.resource, text),
             What::Names(text) => store.write_names(text),
         };
-        // Nobody listens when the daemon ends; what waits is written all the same.
+        // Nothing receives the result during shutdown, but queued records are still written.
         let _ = news.blocking_send((job, result));
     }
 }

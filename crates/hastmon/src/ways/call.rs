@@ -1,4 +1,4 @@
-//! Calls another node, at all of its addresses. Decides nothing: the first that answers is the beginning of the link.
+//! Connects to another node at all of its addresses. The first connection that is answered starts the link.
 
 use std::cell::RefCell;
 use std::net::IpAddr;
@@ -16,60 +16,61 @@ use super::{Bundle, Door, Line, MAX_NEWS, News};
 use crate::net::{Dialer, NetError};
 use crate::session::{Session, SessionError};
 
-/// Why a node is not reached.
+/// Why a node could not be reached.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum CallError {
-    /// It knows us neither by address nor by key, as a rule: strangers are not answered.
+    /// The peer closed the connection, usually because it knows neither our address nor our key. Unknown clients get no
+    /// answer.
     #[error("it closes the connection from {from} without an answer")]
     HungUp { from: IpAddr },
     #[error(transparent)]
     Session(#[from] SessionError),
     #[error(transparent)]
     Net(#[from] NetError),
-    /// Its answers would be taken for those of the node that is meant, votes among them.
+    /// A different node answered. Its replies, including votes, would be mistaken for those of the intended node.
     #[error(
         "{0} answers at that address, which the file gives to another node: correct it on all nodes, and type there: hastmonctl reload"
     )]
     Another(String),
-    /// No address works, each for its own reason or all for one.
+    /// No address works, for one common reason or for a separate one each.
     #[error("{0}")]
     Everywhere(Reason<NoContact>),
 }
 
-/// All that is needed to call a node. While it has several ways the key is kept, because one that is lost is called again.
+/// Everything needed to connect to a node. With several paths the key is kept, because lost paths are reconnected.
 #[derive(Debug)]
 pub(crate) struct Call {
     pub(crate) dialer: Dialer,
     pub(crate) address: Address,
-    /// The nodes that are elsewhere, by the file.
+    /// The nodes that the configuration places at other addresses.
     pub(crate) not_there: Vec<String>,
     pub(crate) key: Option<Key>,
     pub(crate) hello: List,
-    /// How long an attempt may take.
+    /// The timeout of one attempt.
     pub(crate) timeout: Duration,
 }
 
-/// A call to a node with several addresses.
+/// Connects the paths to a node with several addresses.
 #[derive(Debug)]
 pub(super) struct Calls {
     call: Box<Call>,
-    /// Names the link.
+    /// The random number that identifies the link.
     number: u64,
-    /// The name of the node, when it has answered.
+    /// The name of the node, once it has answered.
     node: RefCell<String>,
 }
 
 impl Call {
-    /// Opens a link; gives the answer to `hello` as well.
+    /// Opens a link, and also returns the answer to `hello`.
     ///
     /// # Errors
-    /// No address answers, or the node refuses.
+    /// Fails if no address answers, or the node refuses.
     pub(crate) async fn open(self: Box<Self>) -> Result<(Line, List), CallError> {
         if self.address.also.is_empty() {
             let (session, answer) = self.try_at(&self.address, self.hello.clone()).await?;
             return Ok((Line::One(session), answer));
         }
-        // Nobody else may guess it.
+        // The number must not be guessable.
         let number = getrandom::u64().map_err(|_| NetError::from(std::io::Error::other("no random numbers")))?;
         Box::pin(Rc::new(Calls { call: self, number, node: RefCell::default() }).open()).await
     }
@@ -77,7 +78,8 @@ impl Call {
     async fn try_at(&self, way: &Address, hello: List) -> Result<(Session, List), CallError> {
         let open = async {
             match (self.attempt(way, hello.clone(), None).await, &self.key) {
-                // Only now: whoever reads a tag on its way can guess the secret at home, which a handshake without one allows no listener.
+                // Send a tag only on this retry. An eavesdropper can use a tag to guess the secret offline, which a
+                // handshake without one does not allow.
                 (Err(error), Some(key)) if error.wants_tag() => self.attempt(way, hello, Some(key)).await,
                 (outcome, _) => outcome,
             }
@@ -87,7 +89,7 @@ impl Call {
             .unwrap_or_else(|_| Err(self.dialer.late(way, self.timeout).into()))
     }
 
-    /// One connection. `shown`: the key, if its first message is to have a tag.
+    /// Makes one connection. `shown` is the key, if the first message must carry a tag.
     async fn attempt(&self, way: &Address, hello: List, shown: Option<&Key>) -> Result<(Session, List), CallError> {
         let stream = self.dialer.connect(way).await?;
         let from = stream.local_addr().map_err(NetError::from)?.ip().to_canonical();
@@ -113,7 +115,7 @@ impl CallError {
         }
     }
 
-    /// Whether it is what a node does that does not know the address of its caller.
+    /// Whether this error is how a node reacts to a client whose address it does not know.
     fn wants_tag(&self) -> bool {
         match self {
             Self::HungUp { .. } => true,
@@ -122,7 +124,7 @@ impl CallError {
         }
     }
 
-    /// Why a node is not reached at one address, while it is at another: hastmon runs there.
+    /// The error text for one failed path while another works, which proves that hastmon is running there.
     pub(super) fn of_one_way(&self) -> String {
         match self {
             Self::Net(error) if error.is_refused() => {
@@ -165,7 +167,7 @@ impl Calls {
         Err(self.why(failed))
     }
 
-    /// What the node itself says counts more than what the networks do.
+    /// Combines the errors of all paths. An answer from the node takes precedence over network errors.
     fn why(&self, mut failed: Vec<(usize, CallError)>) -> CallError {
         failed.sort_by_key(|(at, _)| *at);
         let is_answer = |error: &CallError| matches!(error, CallError::Session(_) | CallError::HungUp { .. });
@@ -183,7 +185,7 @@ impl Calls {
         CallError::Everywhere(Reason::new(kind, told.collect::<Vec<_>>().join("; ")))
     }
 
-    /// Calls at one address, and tells what comes of it. `joins`: the link is up already.
+    /// Connects one path and reports the result. `joins` means that the link is already up.
     pub(super) async fn reach(self: Rc<Self>, at: usize, joins: bool, news: Door) {
         let Some(address) = self.way(at) else { return };
         let number = u8::try_from(at).unwrap_or(u8::MAX);
@@ -198,7 +200,7 @@ impl Calls {
         let _ = news.send(told).await;
     }
 
-    /// All ways lead to one node. A daemon calls itself by the whole name of its host.
+    /// Checks that all paths lead to the intended node. A daemon reports the full name of its host.
     fn note_node(&self, name: &str) -> Result<(), CallError> {
         let mut known = self.node.borrow_mut();
         let is_it = |node: &String| node == name || name.split('.').next() == Some(node);

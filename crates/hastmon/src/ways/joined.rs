@@ -1,4 +1,5 @@
-//! Nodes that call by several ways: further connections of a link that the core has welcomed go to that link, and the core hears nothing of them.
+//! The server side of multipath links. Further connections of a link that the core has accepted join that link, without
+//! involving the core.
 
 use std::any::Any;
 use std::collections::HashMap;
@@ -14,16 +15,16 @@ use super::{Bundle, CallError, Door, News};
 use crate::net::NetError;
 use crate::session::{Session, refuse};
 
-/// The links, by the numbers that their callers have drawn.
+/// The accepted multipath links, by the random number that each client chose.
 #[derive(Debug)]
 pub(crate) struct Joined {
-    /// How long a handshake may take.
+    /// The timeout of a handshake.
     limit: Duration,
     links: HashMap<u64, Link>,
     numbers: HashMap<ConnId, u64>,
 }
 
-/// What each further way is answered, and must prove to have, as the first.
+/// An accepted link. Each further path gets the same answer as the first, and must prove the same key.
 #[derive(Debug)]
 struct Link {
     door: Door,
@@ -37,7 +38,7 @@ impl Joined {
         Self { limit, links: HashMap::new(), numbers: HashMap::new() }
     }
 
-    /// A link that is welcome.
+    /// Registers a link that the core has accepted.
     pub(crate) fn begin(&mut self, conn: ConnId, way: Way, hello: List, answer: List, key: Option<Key>) -> Bundle {
         let (bundle, door) = Bundle::answering();
         self.links.insert(way.link, Link { door, hello, answer: Way::welcome(answer), key });
@@ -45,12 +46,12 @@ impl Joined {
         bundle
     }
 
-    /// Whether a first message belongs to a link that is welcome, or can belong to no other.
+    /// Whether a first message belongs to an accepted link, or asks to join an existing one.
     pub(crate) fn is_for(&self, way: Way) -> bool {
         way.joins || self.links.contains_key(&way.link)
     }
 
-    /// Answers a way, and passes it on to its link. `held` is dropped with it.
+    /// Answers a path's handshake and passes it to its link. `held` is dropped together with the path.
     pub(crate) fn take_in(&self, way: Way, stream: TcpStream, hello: List, held: Box<dyn Any>) {
         let limit = self.limit;
         let is_same = |link: &&Link| ["node", "resource"].iter().all(|name| link.hello.str(name) == hello.str(name));
@@ -79,7 +80,7 @@ impl Joined {
         });
     }
 
-    /// The link of a connection is over.
+    /// Forgets the link of a connection that has ended.
     pub(crate) fn forget(&mut self, conn: ConnId) {
         self.numbers.remove(&conn).map(|number| self.links.remove(&number));
     }

@@ -1,4 +1,5 @@
-//! A link that a task of its own holds, at either end, and its end: at once when it is dropped, or after its last words.
+//! The task that runs a link, on either side. The link ends at once when it is dropped, or gracefully after its last
+//! messages.
 
 use std::time::Duration;
 
@@ -7,7 +8,7 @@ use tokio::task::{JoinHandle, JoinSet};
 
 use crate::outbox::Outbox;
 
-/// How long what was said last may take to leave.
+/// How long the last messages may take to be sent.
 const CLOSE_TIME: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
@@ -26,7 +27,7 @@ impl Drop for Task {
 }
 
 impl Kept {
-    /// `task` ends when it has said all of an outbox that is gone.
+    /// `task` must end once its outbox is dropped and all messages are sent.
     pub(crate) const fn new(task: JoinHandle<()>, outbox: Outbox<List>) -> Self {
         Self { task: Task(task), outbox }
     }
@@ -36,7 +37,7 @@ impl Kept {
     }
 }
 
-/// Links that end as soon as what was said over them has left.
+/// Links that close as soon as their last messages have been sent.
 #[derive(Debug, Default)]
 pub(crate) struct Closing(JoinSet<()>);
 
@@ -46,7 +47,7 @@ impl Closing {
         self.0.spawn_local(async move { _ = tokio::time::timeout(CLOSE_TIME, &mut task.0).await });
     }
 
-    /// Waits for all of them.
+    /// Waits until all of them are closed.
     pub(crate) async fn end(&mut self) {
         while self.0.join_next().await.is_some() {}
     }

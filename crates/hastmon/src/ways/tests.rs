@@ -16,23 +16,23 @@ use crate::net::{Dialer, MessageReader};
 use crate::resolver::Resolver;
 use crate::session::tests::key;
 
-/// Long enough for a busy machine; nothing waits for it that goes well.
+/// The test timeout, long enough for a busy host. A passing test never waits for it.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// From this number on nothing is answered.
+/// Messages with this number or a higher one are not echoed.
 const UNANSWERED: u64 = 1000;
 
-/// How a network does.
+/// The state of a simulated network.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Net {
     Works,
-    /// What is sent is lost, and nobody is told.
+    /// Data is dropped silently.
     Swallows,
     /// Connections are reset, and none can be made.
     Refuses,
 }
 
-/// A node with two addresses, each behind a cable that can fail. What it hears it says again.
+/// An echo server with two addresses, each behind a cable that can fail.
 struct Node {
     address: Address,
     cables: [watch::Sender<Net>; 2],
@@ -40,7 +40,7 @@ struct Node {
 }
 
 impl Node {
-    /// `is_old`: of a version that knows nothing of several ways.
+    /// `is_old` simulates a version without multipath support.
     async fn new(key: Option<Key>, is_old: bool) -> Self {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
         let place = listener.local_addr().unwrap();
@@ -107,9 +107,9 @@ async fn echo(mut line: Line, heard: Rc<RefCell<Vec<u64>>>) {
     }
 }
 
-/// Passes connections on to `to`, as long as it works.
+/// A proxy that forwards connections to `to` while its network works.
 async fn cable(to: SocketAddr) -> (SocketAddr, watch::Sender<Net>) {
-    // Another address for each: they are told apart by that.
+    // Use a different address for each cable, because paths are identified by address.
     thread_local!(static NEXT: Cell<u8> = const { Cell::new(10) });
     let number = NEXT.replace(NEXT.get() + 1);
     let listener = TcpListener::bind((Ipv4Addr::new(127, 0, 9, number), 0)).await.unwrap();
@@ -145,7 +145,7 @@ async fn pass(mut one: TcpStream, to: SocketAddr, mut state: watch::Receiver<Net
     }
 }
 
-/// Says a number, and waits until it comes back; gives what was told of ways meanwhile.
+/// Sends a number and waits for its echo. Returns the path reports received meanwhile.
 async fn ask(line: &mut Line, number: u64) -> Vec<Report> {
     let mut reports = Vec::new();
     line.send(&List::new().with_u64("x", number)).await.unwrap();
@@ -160,7 +160,7 @@ async fn ask(line: &mut Line, number: u64) -> Vec<Report> {
     }
 }
 
-/// Goes on asking until a way is reported as lost, or back.
+/// Keeps sending until a path is reported as lost, or as back.
 async fn ask_until(line: &mut Line, next: &mut u64, address: &Address, is_lost: bool) {
     loop {
         *next += 1;
@@ -273,7 +273,7 @@ fn a_stranger_to_the_key_joins_no_link() {
 fn who_listens_at_no_address_does_not_run_and_at_one_of_two_listens_elsewhere() {
     run(async {
         let mut node = Node::new(None, false).await;
-        // Bound, so that nobody else gets the port.
+        // Bind the ports without listening, so that no other process gets them.
         let deaf = [1, 2].map(|_| {
             let socket = tokio::net::TcpSocket::new_v4().unwrap();
             socket.bind((Ipv4Addr::LOCALHOST, 0).into()).unwrap();
@@ -297,7 +297,8 @@ fn who_listens_at_no_address_does_not_run_and_at_one_of_two_listens_elsewhere() 
     });
 }
 
-/// How many pairs `noise` each first message of one call has, to a node that answers each of them so, or hangs up.
+/// The number of `noise` pairs in each first message of one dial, to a node that always replies with `refusal` or
+/// disconnects.
 async fn attempts(key: Option<Key>, refusal: Option<List>) -> Vec<usize> {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
     let address = listener.local_addr().unwrap().to_string().parse().unwrap();

@@ -1,4 +1,5 @@
-//! The cluster under test: a and b run the resource, w watches. Knows when it is at rest, what it had at the start, and checks it.
+//! The cluster under test: a and b can run the resource, and w is a witness. Detects when the cluster has settled, and
+//! compares its resource usage with that at the start.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -21,13 +22,13 @@ const FRIENDS_PAUSE: Duration = Duration::from_secs(10);
 
 const SCRIPT: &str = include_str!("res.sh");
 
-/// Complaints count for so long: long enough for a takeover.
+/// How long complaints count. This is long enough for a takeover.
 const COMPLAINT_INTERVAL_S: u32 = 8;
 
 pub(crate) struct Cluster {
     lab: Lab,
     pub(crate) random: Random,
-    /// Its daemon lives from the start to the end, so that what it leaks adds up.
+    /// The node whose daemon is never killed, so that its leaks accumulate.
     spared: &'static str,
     counts: BTreeMap<&'static str, usize>,
     start_ns: u64,
@@ -51,7 +52,7 @@ impl Cluster {
         for node in NODES {
             let text = SCRIPT.replace("@LAB@", &lab.dir().display().to_string()).replace("@NODE@", node);
             fs::write(lab.script(node), &text).unwrap();
-            // Another one, for reloads that change it.
+            // A second script, for reloads that change `exec`.
             fs::write(lab.script(node).with_extension("too.sh"), &text).unwrap();
             let mode = fs::metadata(lab.script(node)).unwrap().permissions();
             fs::set_permissions(lab.script(node).with_extension("too.sh"), mode).unwrap();
@@ -78,14 +79,14 @@ impl Cluster {
         &self.lab
     }
 
-    // What is told.
+    // Reporting.
 
-    /// A fault begins.
+    /// Counts a fault that is about to begin.
     pub(crate) fn begin(&mut self, name: &'static str) {
         *self.counts.entry(name).or_insert(0) += 1;
     }
 
-    /// What it does in particular.
+    /// Prints what a fault does, with the elapsed time.
     pub(crate) fn say(&self, what: &str) {
         println!("{:7.1} s  {what}", seconds(now_ns() - self.start_ns));
     }
@@ -98,7 +99,7 @@ impl Cluster {
         self.counts.values().sum()
     }
 
-    // Who is what.
+    // Selecting nodes.
 
     pub(crate) fn any_node(&mut self) -> &'static str {
         self.random.pick(&NODES)
@@ -114,7 +115,7 @@ impl Cluster {
         node != self.spared
     }
 
-    /// The node that runs the resource, while the cluster is at rest.
+    /// The node that runs the resource. Valid only while the cluster is settled.
     pub(crate) fn primary(&self) -> &'static str {
         if self.lab.running("a") == 1 { "a" } else { "b" }
     }
@@ -130,32 +131,32 @@ impl Cluster {
             _ => "secondary",
         };
         let title = format!("hastmon: res ({role})");
-        // One that was adopted is no child of the daemon.
+        // An adopted worker is not a child of the daemon.
         let is_it = |pid: &i32| process::title(*pid).as_ref() == Some(&title);
         wait_some(&format!("{node} has its worker"), || self.lab.res(node).worker.filter(is_it))
     }
 
     // Scripts.
 
-    /// The next call of an event on a node runs this shell text first; it is gone when that begins.
+    /// Runs this shell text once, before the next run of a hook on a node.
     pub(crate) fn once(&self, node: &str, event: &str, shell: &str) {
         self.lab.before(node, event, &format!("rm -f $dir/before/{event}\n{shell}"));
     }
 
-    /// Takes back whatever has been put before the events of a node.
+    /// Removes all shell text that was set to run before the hooks of a node.
     pub(crate) fn clear(&self, node: &str) {
         let dir = fs::read_dir(self.lab.node_dir(node).join("before")).unwrap();
-        // It may be gone by itself meanwhile.
+        // A one-time file may have removed itself in the meantime.
         dir.for_each(|entry| _ = fs::remove_file(entry.unwrap().path()));
     }
 
-    // Rest.
+    // Settling.
 
     fn is_up(&self, node: &str) -> bool {
         self.lab.is_up(node)
     }
 
-    /// Exactly one node runs the resource, all others know.
+    /// Whether exactly one node runs the resource and all other nodes know it.
     fn is_at_rest(&self) -> bool {
         let running = |node: &str| self.lab.running(node) == 1;
         if !NODES.iter().all(|node| self.is_up(node)) || running("a") == running("b") {
@@ -173,7 +174,7 @@ impl Cluster {
             && is(&state("w"), "watchdog", "run")
     }
 
-    /// After a fault: daemons that are away are started, and the cluster finds its way back.
+    /// Starts any daemons that are down after a fault, and waits until the cluster has recovered.
     pub(crate) fn settle(&self) {
         for node in NODES {
             self.clear(node);
@@ -195,7 +196,7 @@ impl Cluster {
         assert!(found.is_empty(), "two at once: {}", found.join("; "));
     }
 
-    // The end.
+    // Final checks.
 
     fn restore_standard(&mut self) {
         self.lab.write_config(&self.lab.standard_config());
@@ -206,11 +207,11 @@ impl Cluster {
         }
         self.lab.role("a", "primary");
         wait_for("a runs the resource, seen by all", || self.is_at_rest() && self.primary() == "a");
-        // A friend that was away is called at every eighth heartbeat: until then a connection is missing.
+        // A friend that was down is retried only at every eighth heartbeat. Until then a connection is missing.
         crate::support::time::pause(FRIENDS_PAUSE);
     }
 
-    /// When no hook runs and no caller is connected.
+    /// Measures a node at a moment when no hook runs and no client is connected.
     fn footprint(&self, node: &str) -> Footprint {
         let mut last = None;
         wait_some(&format!("{node} has the same descriptors for a while"), || {
@@ -220,14 +221,14 @@ impl Cluster {
         })
     }
 
-    /// Descriptors, memory, processes and files are those of the start.
+    /// Checks that descriptors, memory, processes and files are the same as at the start.
     pub(crate) fn check_as_at_the_start(&mut self) {
         self.restore_standard();
         println!("\nnode  descriptors  own memory, kB (start, end)");
         for (node, start) in &self.at_the_start {
             let begins = now_ns();
             let mut now = self.footprint(node);
-            // A connection with garbage may be open for a few seconds more, a poll is from time to time.
+            // A garbage connection may stay open for a few more seconds, and polls open connections from time to time.
             while now.processes != start.processes && now_ns() - begins < 30_000_000_000 {
                 now = self.footprint(node);
             }
@@ -241,7 +242,7 @@ impl Cluster {
         let mark = self.lab.dir().display().to_string();
         let strange = || {
             process::marked(&mark).into_iter().filter(|pid| !known.contains(pid)).filter(|pid| {
-                // Hooks come and go.
+                // Ignore short-lived hook processes.
                 !NODES.into_iter().any(|node| self.lab.tree(node).contains(pid))
             })
         };
@@ -249,7 +250,7 @@ impl Cluster {
         assert_eq!(["a", "b", "w"].map(|node| self.lab.running(node)), [1, 0, 0], "exactly one runs it");
     }
 
-    /// All end when they are told to, and leave nothing.
+    /// Checks that all daemons exit on request and leave nothing behind.
     pub(crate) fn check_end(&self) {
         for node in ["w", "a", "b"] {
             assert_eq!(self.lab.stop(node), 0, "exit code of {node}");
@@ -262,12 +263,12 @@ impl Cluster {
 
     // Daemons.
 
-    /// kill -9 of everything on a node; the record knows.
+    /// Kills all processes of a node with SIGKILL and records that in the event log.
     pub(crate) fn power_off(&self, node: &str) {
         self.lab.power_off(node);
     }
 
-    /// Ends a daemon with one signal, or with a second one at once after the first.
+    /// Stops a daemon with one SIGTERM, or with two in quick succession.
     pub(crate) fn stop(&self, node: &str, twice: bool) {
         self.lab.signal(node, Signal::TERM);
         if twice && self.is_up(node) {
@@ -276,7 +277,7 @@ impl Cluster {
         assert_eq!(self.lab.ended(node), 0, "exit code of {node}");
     }
 
-    /// Stops a process for a while.
+    /// Suspends a process for a while.
     pub(crate) fn freeze(pid: i32, span: Duration) {
         process::signal(pid, Signal::STOP);
         crate::support::time::pause(span);
@@ -284,13 +285,13 @@ impl Cluster {
     }
 }
 
-/// Everything in the directories of the nodes but the files of the resource.
+/// All entries in the nodes' directories, excluding the resource's own files.
 fn files(lab: &Lab) -> BTreeSet<PathBuf> {
     let in_dir = |dir: PathBuf| fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path()).collect::<Vec<_>>();
     NODES.into_iter().flat_map(|node| in_dir(lab.node_dir(node))).collect()
 }
 
-/// Pidfile, locks of workers, control socket.
+/// Whether a file is a pidfile, a worker lock or the control socket.
 fn is_of_the_daemon(path: &std::path::Path) -> bool {
     let name = path.file_name().unwrap().to_string_lossy();
     name == "control" || name == "pid" || name.starts_with("pid.")

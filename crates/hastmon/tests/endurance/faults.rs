@@ -1,4 +1,5 @@
-//! The faults. Each finds the cluster at rest and does its harm; that is over when it returns, and the cluster may take its time to settle.
+//! The faults of the endurance test. Each starts from a settled cluster and is over when its function returns. The
+//! cluster may need more time to settle again.
 
 use rustix::process::Signal;
 
@@ -51,14 +52,14 @@ fn kill_both(cluster: &mut Cluster) {
     let node = cluster.random.pick(&all);
     let worker = cluster.worker(node);
     cluster.say(&format!("kill -9 of the daemon of {node} and its worker"));
-    // Stopped first, so that it does nothing about its daemon's end.
+    // Suspend the worker first, so that it cannot react to its daemon's death.
     process::signal(worker, Signal::STOP);
     cluster.lab().kill(node);
     process::signal(worker, Signal::KILL);
     pause(cluster.random.ms(0, 3000));
 }
 
-/// Has the primary call its script in such a way that this event hangs, and kills that call.
+/// Makes the primary run this hook so that it hangs, then kills the hook.
 fn kill_hook(cluster: &mut Cluster, event: &str) {
     let node = cluster.primary();
     let hung = cluster.lab().count(node, "hung");
@@ -184,7 +185,7 @@ fn reloads(cluster: &mut Cluster) {
             0 => (good, true),
             1 => (good.replace("hook_timeout 2", "hook_timeout 3\nattempts 4"), true),
             2 => {
-                // Restarts what runs.
+                // Changing the script restarts a running resource.
                 let script = cluster.lab().script(node).display().to_string();
                 (good.replace(&script, &script.replace("res.sh", "res.too.sh")), true)
             }
@@ -200,6 +201,6 @@ fn reloads(cluster: &mut Cluster) {
             cluster.lab().signal(node, Signal::HUP);
         }
     }
-    // Others are asked with the file as well.
+    // Restore the configuration, because hastmonctl also uses it for the other nodes.
     cluster.lab().write_config(&cluster.lab().standard_config());
 }

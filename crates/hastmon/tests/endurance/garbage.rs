@@ -1,4 +1,4 @@
-//! Strangers and friends who send what makes no sense, or nothing, all the time.
+//! Continuously sends malformed messages, or nothing, from known and unknown addresses.
 
 use std::io::Write;
 use std::net::Ipv4Addr;
@@ -13,17 +13,17 @@ use crate::support::lab::Lab;
 use crate::support::peer::{PORT, Wire, encode, poll_of};
 use crate::support::time::pause;
 
-/// Connections that are held open at once: below what a daemon grants one address.
+/// The number of connections held open at once. It is below the daemon's limit for one address.
 const HELD: usize = 12;
 
-/// Ends with this value at the latest.
+/// The background sender. It stops when this value is dropped.
 pub(crate) struct Garbage {
     over: Arc<AtomicBool>,
     sent: Arc<AtomicUsize>,
     thread: Option<JoinHandle<()>>,
 }
 
-/// Whom garbage is sent to, and from where.
+/// The daemons that receive garbage, and the source addresses.
 struct Targets {
     daemons: Vec<(Ipv4Addr, PathBuf)>,
     sources: Vec<Ipv4Addr>,
@@ -40,7 +40,7 @@ impl Garbage {
     pub(crate) fn start(lab: &Lab, mut random: Random) -> Self {
         let targets = Targets {
             daemons: ["a", "b", "w"].map(|node| (lab.ip(node), lab.control_socket(node))).into(),
-            // x is in nobody's configuration.
+            // x is not in any node's configuration.
             sources: ["a", "b", "w", "x"].map(|node| lab.ip(node)).into(),
         };
         let (over, sent) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicUsize::new(0)));
@@ -59,7 +59,7 @@ impl Garbage {
         Self { over, sent, thread: Some(thread) }
     }
 
-    /// Ends it: how many connections there were.
+    /// Stops the sender and returns the number of connection attempts.
     pub(crate) fn end(mut self) -> usize {
         self.over.store(true, Ordering::Relaxed);
         self.thread.take().into_iter().for_each(|thread| thread.join().expect("nothing to fail in it"));
@@ -73,7 +73,8 @@ impl Drop for Garbage {
     }
 }
 
-/// One connection; given back when it is to be held open. That a daemon is away or hangs up is no news.
+/// Sends garbage over one new connection, and returns the connection if it should stay open. A daemon that is down or
+/// closes the connection is not an error.
 fn send(targets: &Targets, random: &mut Random) -> Option<Held> {
     let (ip, control) = random.pick(&targets.daemons);
     let message = match random.below(6) {
@@ -82,11 +83,11 @@ fn send(targets: &Targets, random: &mut Random) -> Option<Held> {
             let count = 1 + random.below(200);
             random.bytes(count)
         }
-        // Says that four gigabytes follow.
+        // A header that announces four gigabytes.
         2 => vec![0, 0xff, 0xff, 0xff, 0xff],
-        // A version that nobody has.
+        // An unknown protocol version.
         3 => vec![77, 8, 0, 0, 0, 1, 2, 3, 4, 5, 6, 7, 8],
-        // Says more than it sends.
+        // A truncated message.
         4 => encode(&poll_of("res"))[..9].to_vec(),
         _ => {
             let mut message = encode(&poll_of("res"));

@@ -1,29 +1,30 @@
-//! Random faults against a live cluster of three nodes, for a minute, or by hand for as long as one likes:
+//! Injects random faults into a live cluster of three nodes. It runs for one minute by default, or for any duration:
 //!
 //! `cargo test -p hastmon --test endurance -- [--minutes M] [--seed S]`
 //!
-//! Faults follow each other while strangers and friends send garbage to every daemon all the time. After each of them the cluster must
-//! find its way back: exactly one node runs the resource, seen by all. All the time the resource's record is checked for two at once. At
-//! the end every daemon has the descriptors, the memory and the processes that it began with, and when all are told to end, nothing is
-//! left. It prints the seed, each fault, their counts and the figures; the seed gives the same faults again, not the same moments.
+//! Faults follow each other while known and unknown addresses send garbage to every daemon. After each fault the
+//! cluster must recover: exactly one node runs the resource, and all nodes know it. The event log is checked for
+//! overlaps throughout. At the end, every daemon must have the descriptors, memory and processes that it started with,
+//! and must leave nothing behind when it shuts down. The test prints the seed, each fault, the counts and the
+//! measurements. A seed reproduces the faults, but not their timing.
 //!
-//! # What is left out, and why
+//! # Excluded faults
 //!
-//! The daemons go by the lease (protocol 1): whatever is here must never lead to two at once. What the lease cannot prevent without fencing
-//! would say nothing:
+//! The daemons use the lease (protocol 1), so no fault here may cause an overlap. These faults are excluded:
 //!
-//! - the daemon **and** the worker of the primary killed together without the resource: nobody is left who could stop it. Each alone is here,
-//!   both together with the resource (power loss) is here, and both together on the secondary and on the watchdog;
-//! - a whole host frozen for longer than its lease: when it wakes, the resource runs on for as long as `stop` takes. `system/lease/faults.rs`
-//!   has it;
-//! - cut links, which need hosts of their own: `system/lease/cuts.rs` has them;
-//! - a `stop` that fails as often as it is tried: the resource may still run then, which is said and not prevented. One that hangs or fails
-//!   once is here;
-//! - two faults on the way of one another (a frozen daemon whose peer is killed meanwhile): a fault is over before the next one begins;
-//! - a worker killed while its `start` hangs: the `start` lives on and may come to its end after the resource was started elsewhere. Killed
-//!   `start` hooks, and workers killed at any other moment, are here.
+//! - Killing both the daemon and the worker of the primary, but not the resource: no process is left to stop it. The
+//!   test does kill each alone, both together with the resource (power loss), and both on the secondary and on the
+//!   witness.
+//! - Freezing a whole host for longer than its lease: when it wakes, the resource runs until `stop` has finished. See
+//!   `system/lease/faults.rs`.
+//! - Cutting links, which needs separate hosts. See `system/lease/cuts.rs`.
+//! - A `stop` that fails on every attempt: the resource may then still run, which is reported but not prevented. A
+//!   `stop` that hangs or fails once is included.
+//! - Overlapping faults, such as killing the peer of a frozen daemon. Each fault is over before the next begins.
+//! - Killing a worker while its `start` hangs: the `start` survives and may finish after the resource was started
+//!   elsewhere. Killing `start` hooks, and killing workers at any other moment, is included.
 //!
-//! Faults of the machine (no memory, no descriptors, a full disk, a clock that is set) have their own tests.
+//! Host-level faults (no memory, no descriptors, a full disk, a clock that is set) have their own tests.
 
 #[cfg(test)]
 #[path = "../support/mod.rs"]
@@ -56,7 +57,7 @@ mod run {
     use crate::random::Random;
     use crate::support::time::{now_ns, seconds};
 
-    /// How long it takes in CI.
+    /// The default duration, used in CI.
     const STANDARD: Duration = Duration::from_secs(60);
 
     struct Arguments {
@@ -64,7 +65,7 @@ mod run {
         seed: u64,
     }
 
-    /// `None`: the test runner only asks what there is, or for something else.
+    /// Parses the command line. Returns `None` if the test runner only lists the tests or selects a different one.
     fn arguments() -> Option<Arguments> {
         let words: Vec<String> = std::env::args().skip(1).collect();
         if words.iter().any(|word| word == "--list") {
@@ -91,7 +92,7 @@ mod run {
         let mut cluster = Cluster::start(Random::new(seed));
         let garbage = Garbage::start(cluster.lab(), Random::new(seed ^ 1));
         let start = now_ns();
-        // The first of each kind in a random order, then at random.
+        // Run each kind of fault once in random order, then choose at random.
         let mut due = cluster.random.shuffled(FAULTS.len());
         while u128::from(now_ns() - start) < span.as_nanos() {
             let next = due.pop().unwrap_or_else(|| cluster.random.below(FAULTS.len()));

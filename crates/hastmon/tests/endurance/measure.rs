@@ -1,4 +1,4 @@
-//! What a node's processes have of the machine: descriptors, memory, children.
+//! Measures the descriptors, memory and child processes that a node uses.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -6,22 +6,22 @@ use std::fs;
 use crate::support::lab::Lab;
 use crate::support::process::{descriptors, title, tree};
 
-/// Memory that a node may have more at the end than at the start, in kB: an allocator keeps what it once needed. A leak of 1 kB for each
-/// connection with garbage would come to as much in a minute, and to sixty times as much in an hour.
+/// How much a node's memory may grow during the test, in kB, because an allocator keeps memory that it once needed. A
+/// leak of 1 kB per garbage connection would reach this in a minute.
 pub(crate) const TOLERANCE_KB: u64 = 400;
 
-/// What one node has while its cluster is at rest.
+/// The resource usage of one node while the cluster is settled.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Footprint {
-    /// Titles of the processes, the daemon being the one without; with the kinds of their descriptors, each as often as there are.
+    /// Each process's title (empty for the daemon) and its number of descriptors of each kind.
     pub(crate) processes: Vec<(String, BTreeMap<String, usize>)>,
-    /// Their own memory: the anonymous part of PSS. The rest is what they map of programs and libraries; their share in it depends on who
-    /// else on this machine maps the same, and they cannot make it grow.
+    /// The processes' own memory: the anonymous part of PSS. The rest is mapped programs and libraries, which cannot
+    /// grow and whose share depends on other processes on the machine.
     pub(crate) memory_kb: u64,
 }
 
 impl Footprint {
-    /// Of the daemon and its workers; `None` while a hook runs, so that somebody looks again.
+    /// Measures the daemon and its workers. Returns `None` while a hook runs; the caller should then retry.
     pub(crate) fn of(lab: &Lab, node: &str) -> Option<Self> {
         let (daemon, started) = (lab.pid(node), lab.started(node));
         let pids = tree(daemon);

@@ -24,7 +24,7 @@ impl Random {
         all[self.below(all.len())].clone()
     }
 
-    /// Milliseconds from `from` to below `to`.
+    /// A duration of at least `from` and less than `to` milliseconds.
     pub(crate) fn ms(&mut self, from: usize, to: usize) -> std::time::Duration {
         std::time::Duration::from_millis(u64::try_from(from + self.below(to - from)).unwrap())
     }

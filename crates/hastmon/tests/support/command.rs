@@ -1,4 +1,4 @@
-//! Commands that tests run, and what they gave.
+//! Runs commands for tests and captures their output.
 
 use std::io::Read;
 use std::os::unix::process::ExitStatusExt;
@@ -7,20 +7,19 @@ use std::sync::mpsc;
 
 use super::time::{PATIENCE, wait_some};
 
-/// What a command gave.
+/// The exit code and output of a command.
 #[derive(Clone, Debug)]
 pub(crate) struct Output {
-    /// Exit code; 128 + number when a signal ended it.
+    /// The exit code, or 128 plus the signal number if a signal terminated the command.
     pub(crate) code: i32,
     pub(crate) stdout: String,
     pub(crate) stderr: String,
 }
 
-/// Runs a command, with nothing to read, until it has ended and nobody holds its output open any more; panics when that
-/// does not happen.
+/// Runs a command with empty input until it has exited and its output is closed. Panics on timeout.
 pub(crate) fn run(command: &mut Command) -> Output {
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
-    // A process that another test has just begun may still hold open for writing what was copied a moment ago.
+    // A process just forked by another test may still hold a freshly copied program open for writing.
     let mut child = wait_some("the program may be run", || match command.spawn() {
         Err(error) if error.kind() == std::io::ErrorKind::ExecutableFileBusy => None,
         begun => Some(begun.unwrap_or_else(|error| panic!("{command:?}: {error}"))),
@@ -44,12 +43,12 @@ fn read_all(mut pipe: impl Read + Send + 'static) -> mpsc::Receiver<String> {
     receiver
 }
 
-/// The exit code, or 128 and the number of the signal.
+/// The exit code, or 128 plus the signal number.
 pub(super) fn exit_code(status: ExitStatus) -> i32 {
     status.code().unwrap_or_else(|| 128 + status.signal().unwrap_or(0))
 }
 
-/// A command as the arguments of another one, with its environment.
+/// Wraps a command in another one, keeping its environment.
 pub(super) fn under(wrapper: &[&str], command: Command) -> Command {
     let Some((first, rest)) = wrapper.split_first() else { return command };
     let mut whole = Command::new(first);

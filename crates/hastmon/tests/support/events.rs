@@ -1,5 +1,5 @@
-//! The resource's log: one line for each call of the exec script and for each change of what really runs.
-//! All nodes of a laboratory append to one file, so the order of its lines is the order of what happened.
+//! The resource's event log: one line for each run of the exec script and for each change in what really runs. All
+//! nodes of a lab append to one file, so the lines are in the order of the events.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,12 +7,12 @@ use super::time::seconds;
 
 /// One line: `<ns since boot> <node> <what> <arguments...> pid=<pid>`.
 ///
-/// `what` is the event that the script was called with, or one of
-/// `up` (the resource is about to run), `down` (it has certainly ended), `died` (somebody ended it, or the whole node when
-/// no resource is named), `frozen` (all of the node's processes are stopped), `thawed` (they go on, and so does what ran there).
+/// `what` is the hook that the script was run for, or one of: `up` (the resource is about to run), `down` (it has
+/// certainly stopped), `died` (it was killed, or the whole node if no resource is named), `frozen` (all of the node's
+/// processes are suspended), `thawed` (they continue, including the resource).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Event {
-    /// To 10 ms, which is what a shell can read of the clock without starting a process.
+    /// The time, with a resolution of 10 ms. A shell cannot read the clock more precisely without starting a process.
     pub(crate) at_ns: u64,
     pub(crate) node: String,
     pub(crate) what: String,
@@ -21,13 +21,13 @@ pub(crate) struct Event {
 }
 
 impl Event {
-    /// `what` and arguments, such as `role res init primary`.
+    /// The event and its arguments, such as `role res init primary`.
     pub(crate) fn call(&self) -> String {
         std::iter::once(&self.what).chain(&self.args).map(String::as_str).collect::<Vec<_>>().join(" ")
     }
 }
 
-/// Reads a log. A torn last line (its writer was killed) is left out.
+/// Parses a log. An incomplete last line, left by a killed writer, is skipped.
 pub(crate) fn parse(text: &str) -> Vec<Event> {
     text.lines().filter_map(parse_line).collect()
 }
@@ -46,13 +46,13 @@ fn parse_line(line: &str) -> Option<Event> {
     })
 }
 
-/// A span in which one resource ran on more than one node.
+/// An interval in which one resource ran on more than one node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Overlap {
     pub(crate) resource: String,
     pub(crate) nodes: Vec<String>,
     pub(crate) from_ns: u64,
-    /// `None`: until the end of the log.
+    /// `None` if the overlap lasts until the end of the log.
     pub(crate) until_ns: Option<u64>,
 }
 
@@ -67,7 +67,7 @@ impl std::fmt::Display for Overlap {
     }
 }
 
-/// All spans in which a resource ran on two nodes or more.
+/// All intervals in which a resource ran on two or more nodes.
 pub(crate) fn overlaps(events: &[Event]) -> Vec<Overlap> {
     let mut running: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
     let mut frozen: BTreeSet<(&str, &str)> = BTreeSet::new();

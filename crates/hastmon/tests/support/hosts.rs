@@ -1,5 +1,5 @@
-//! Hosts of their own: network namespaces joined by a bridge in a namespace of its own, so that nothing of this
-//! machine's network changes. Their links can be cut, one way or both. Needs root, `ip` and `iptables`.
+//! Separate test hosts: network namespaces joined by a bridge in its own namespace, so that the machine's network is
+//! not changed. Their links can be cut in one or both directions. Needs root, `ip` and `iptables`.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -15,20 +15,21 @@ use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use super::command::run;
 use super::process;
 
-/// Set to 1, it leaves out all tests that need hosts.
+/// If this variable is 1, all tests that need separate hosts are skipped.
 const SKIP: &str = "HASTMON_SKIP_NETNS";
 
-/// The names of all namespaces of tests begin so, then comes the process id of the test.
+/// The prefix of all test namespaces. The process id of the test follows it.
 const PREFIX: &str = "hmlab";
 
-/// Namespaces that are removed with this value.
+/// A set of namespaces, removed when this value is dropped.
 pub(crate) struct Hosts {
     prefix: String,
     addresses: Vec<(String, Ipv4Addr)>,
 }
 
 impl Hosts {
-    /// Makes the hosts; `None` when such tests are to be skipped. Panics, and says what is missing, when it cannot.
+    /// Creates the hosts; `None` if such tests are skipped. Panics with a list of the requirements if it cannot create
+    /// them.
     pub(crate) fn new(addresses: Vec<(String, Ipv4Addr)>) -> Option<Hosts> {
         static NEXT: AtomicU32 = AtomicU32::new(0);
         if are_skipped() {
@@ -57,7 +58,7 @@ impl Hosts {
         ip(&["-n", &namespace, "link", "set", "lo", "up"]);
     }
 
-    /// Connects a host with a network.
+    /// Connects a host to a network.
     fn plug(&self, node: &str, address: Ipv4Addr, bridge: &str, number: usize) {
         let namespace = self.namespace(node);
         let (card, port, master) = (format!("eth{number}"), format!("to-{node}{number}"), format!("br{number}"));
@@ -84,10 +85,10 @@ impl Hosts {
         command
     }
 
-    /// Does something on a host: sockets that are opened in it are that host's, and stay so.
+    /// Runs a closure in a host's namespace. Sockets opened by it keep belonging to that host.
     pub(crate) fn inside<T: Send>(&self, node: &str, act: impl FnOnce() -> T + Send) -> T {
         let namespace = File::open(Path::new("/run/netns").join(self.namespace(node))).unwrap();
-        // A thread that has moved stays where it is, so it is one of its own, and ends here.
+        // A thread stays in the namespace that it has entered, so use a temporary thread.
         std::thread::scope(|scope| {
             let moved = scope.spawn(|| {
                 move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network)).unwrap();
@@ -97,7 +98,7 @@ impl Hosts {
         })
     }
 
-    /// Gives each host an address in a second network as well, in that subnet.
+    /// Gives each host an additional address in a second network with this subnet.
     pub(crate) fn add_network(&self, subnet: [u8; 3]) {
         let bridge = self.namespace("bridge");
         ip(&["-n", &bridge, "link", "add", "br1", "type", "bridge"]);
@@ -109,7 +110,7 @@ impl Hosts {
         }
     }
 
-    /// Nothing passes over a network any more, and nobody is told.
+    /// Silently drops all traffic on a network.
     pub(crate) fn cut_network(&self, number: usize) {
         let card = format!("eth{number}");
         for (node, _) in &self.addresses {
@@ -117,12 +118,12 @@ impl Hosts {
         }
     }
 
-    /// A host hears nothing over a network any more; what it says arrives.
+    /// Drops a host's incoming traffic on a network. Its outgoing traffic still arrives.
     pub(crate) fn deafen(&self, node: &str, number: usize) {
         self.iptables(node, &["-I", "INPUT", "-i", &format!("eth{number}"), "-j", "DROP"]);
     }
 
-    /// Processes of a host.
+    /// The processes of a host.
     pub(crate) fn pids(&self, node: &str) -> Vec<i32> {
         pids_of(&self.namespace(node))
     }
@@ -132,18 +133,18 @@ impl Hosts {
         assert_eq!(output.code, 0, "iptables {arguments:?} on {node}: {}", output.stderr);
     }
 
-    /// What `from` sends to `to` is lost from now on; what comes the other way arrives.
+    /// Drops the traffic from `from` to `to`. The other direction still works.
     pub(crate) fn cut_one_way(&self, from: &str, to: &str) {
         self.iptables(to, &["-I", "INPUT", "-s", &self.address(from), "-j", "DROP"]);
     }
 
-    /// Two hosts hear nothing of each other any more.
+    /// Drops the traffic between two hosts in both directions.
     pub(crate) fn cut(&self, one: &str, other: &str) {
         self.cut_one_way(one, other);
         self.cut_one_way(other, one);
     }
 
-    /// What the first of each pair sends to the second is lost from now on.
+    /// Drops the traffic from the first host of each pair to the second.
     pub(crate) fn cut_all<'a>(&self, links: impl IntoIterator<Item = (&'a str, &'a str)>) {
         let mut rules: BTreeMap<&str, String> = BTreeMap::new();
         for (from, to) in links {
@@ -161,17 +162,18 @@ impl Hosts {
         assert_eq!(output.code, 0, "iptables-restore on {node}: {}", output.stderr);
     }
 
-    /// A host hears nothing and is not heard. It keeps its link: others notice by time alone, which takes longest.
+    /// Drops all traffic from and to a host. Its link stays up, so the fault is detected only by timeouts, which is the
+    /// slowest case.
     pub(crate) fn isolate(&self, node: &str) {
         self.restore(node, "-I INPUT ! -i lo -j DROP\n-I OUTPUT ! -o lo -j DROP\n");
     }
 
-    /// The cable of a host is out: it sees that itself.
+    /// Takes a host's link down, which the host itself can detect.
     pub(crate) fn unplug(&self, node: &str) {
         ip(&["-n", &self.namespace("bridge"), "link", "set", &format!("to-{node}0"), "down"]);
     }
 
-    /// The switch loses packets of more bytes than these, and tells nobody. Each segment leaves its host as a packet of its own, as on a wire.
+    /// Silently drops packets larger than `bytes`. Each segment is sent as a separate packet, as on a physical network.
     pub(crate) fn lose_larger_than(&self, bytes: u16) {
         for (node, _) in &self.addresses {
             ip(&["-n", &self.namespace(node), "link", "set", "eth0", "gso_max_segs", "1"]);
@@ -179,7 +181,7 @@ impl Hosts {
         }
     }
 
-    /// All links work again.
+    /// Removes all packet filters.
     pub(crate) fn heal(&self) {
         for (node, _) in &self.addresses {
             self.iptables(node, &["-F"]);
@@ -196,7 +198,7 @@ impl Drop for Hosts {
     }
 }
 
-/// Ends what runs in a namespace, then removes it. Never panics: it is called while a test fails.
+/// Kills the processes in a namespace, then removes it. Never panics, because it also runs while a test is failing.
 fn remove(namespace: &str) {
     process::kill_all(|| pids_of(namespace));
     let _ = Command::new("ip").args(["netns", "del", namespace]).output();
@@ -214,7 +216,8 @@ fn ip(arguments: &[&str]) {
     assert_eq!(output.code, 0, "ip {}: {}", arguments.join(" "), output.stderr);
 }
 
-/// Namespaces of tests that were killed before they could clean up: the process in their name is gone.
+/// Removes the namespaces of tests that were killed before they could clean up. The process id in their name no longer
+/// exists.
 fn remove_left_behind() {
     for namespace in run(Command::new("ip").args(["netns", "list"])).stdout.lines() {
         let name = namespace.split_whitespace().next().unwrap_or("");
@@ -225,7 +228,7 @@ fn remove_left_behind() {
     }
 }
 
-/// Fails loudly where hosts cannot be made: a test that did not run must not look like one that passed.
+/// Panics if hosts cannot be created, so that a test that did not run does not appear to have passed.
 fn check_usable() {
     let name = format!("{PREFIX}{}-try", std::process::id());
     let script = format!(
@@ -247,7 +250,7 @@ fn check_usable() {
     }
 }
 
-/// Whether tests that need root are to be left out; says so.
+/// Whether tests that need root are skipped. If so, prints a notice.
 pub(crate) fn are_skipped() -> bool {
     let skip = std::env::var_os(SKIP).is_some_and(|value| value == "1");
     if skip {
@@ -256,7 +259,7 @@ pub(crate) fn are_skipped() -> bool {
     skip
 }
 
-/// Says that a test has been left out, past the test runner, which would keep it to itself.
+/// Prints that a test was skipped. Writes directly to stderr, because the test runner would capture normal output.
 fn say_skipped() {
     let name = std::thread::current().name().unwrap_or("a test").to_owned();
     let _ = writeln!(std::io::stderr(), "SKIPPED {name}: {SKIP}=1");

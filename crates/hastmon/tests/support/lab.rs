@@ -1,5 +1,5 @@
-//! A laboratory: the nodes of one cluster with their files, daemons and resource, and the questions that tests ask.
-//! At its end it ends every process that it has started, and proves that the resource never ran twice at once.
+//! A lab: the nodes of one test cluster with their files, daemons and resource, and queries about them. When dropped,
+//! it kills every process that it started and checks that the resource never ran on two nodes at once.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,21 +23,22 @@ use super::process;
 use super::status::Block;
 use super::time::{now_ns, wait_for, wait_some};
 
-/// A directory whose programs are tested instead of those just built: a package, or another implementation.
+/// Names a directory whose programs are tested instead of those just built, such as a package or another
+/// implementation.
 const INSTEAD: &str = "HASTMON_TEST_PROGRAMS";
 
-/// A directory on the disk that the daemons shall keep their votes on, instead of the laboratory's.
+/// Names a directory for the daemons' vote records, to test a different disk than the lab's.
 const STATE_IN: &str = "HASTMON_TEST_STATE_IN";
 
 const SCRIPT: &str = include_str!("res.sh");
 
-/// The title of the process that workers are forked from.
+/// The process title of the fork server.
 pub(crate) const FORKER: &str = "hastmon workers";
 
 /// Exit code of hastmonctl when it cannot reach the daemon.
 const UNREACHABLE: i32 = 71;
 
-/// The fourth number of a node's address. `x` is in nobody's configuration.
+/// The last octet of a node's address. `x` is not in any node's configuration.
 fn host_number(node: &str) -> u8 {
     let known = ["a", "b", "w", "x", "c", "d", "v"];
     let at = known.iter().position(|name| *name == node).unwrap_or_else(|| panic!("no address for node {node}"));
@@ -58,17 +59,18 @@ fn program(name: &str, built: &str) -> PathBuf {
     std::env::var_os(INSTEAD).map_or_else(|| built.into(), |dir| Path::new(&dir).join(name))
 }
 
-/// For a shell whose `$0` is the directory of the laboratory, and whose mounts are its own.
+/// Shell text that mounts the lab's name resolution files. The shell needs a private mount namespace and the lab's
+/// directory as `$0`.
 const OWN_NAMES: &str = "for name in hosts resolv.conf; do mount --bind \"$0/$name\" /etc/$name || exit; done";
 
 impl Plan {
-    /// Nodes on loopback addresses of their own; needs no privileges.
+    /// Creates a lab whose nodes have separate loopback addresses. Needs no privileges.
     pub(crate) fn loopback(self) -> Lab {
         let (reserved, net) = reserve_loopback();
         Lab::new(self, Place::Loopback(reserved), net)
     }
 
-    /// Nodes as hosts of their own; needs root. `None` when such tests are to be skipped.
+    /// Creates a lab whose nodes are separate hosts. Needs root. Returns `None` if such tests are skipped.
     pub(crate) fn hosts(self) -> Option<Lab> {
         let net = [10, 77, 0];
         let addresses = self.nodes.iter().map(|node| (node.clone(), Ipv4Addr::new(10, 77, 0, host_number(node))));
@@ -77,7 +79,7 @@ impl Plan {
     }
 }
 
-/// Finds 127.x.y.0/24 that no other laboratory has: it has the one whose last address it listens on.
+/// Reserves a network 127.x.y.0/24 that no other lab uses, by listening on its last address.
 fn reserve_loopback() -> (TcpListener, [u8; 3]) {
     static NEXT: AtomicU32 = AtomicU32::new(0);
     let mut last = None;
@@ -97,9 +99,9 @@ fn reserve_loopback() -> (TcpListener, [u8; 3]) {
     );
 }
 
-/// Where the nodes are.
+/// The kind of network on which the nodes run.
 enum Place {
-    /// On this host, on addresses of 127.x.y.0/24; the listener holds the network for this laboratory.
+    /// Addresses in 127.x.y.0/24 on this host. The listener reserves the network for this lab.
     Loopback(#[expect(dead_code, reason = "held, never read")] TcpListener),
     Hosts(Hosts),
 }
@@ -118,7 +120,7 @@ pub(crate) struct Lab {
 
 impl Lab {
     fn new(plan: Plan, place: Place, net: [u8; 3]) -> Lab {
-        // Short, because the path of a socket is; in /tmp and not where TMPDIR says, for the same reason.
+        // Use a short name in /tmp rather than TMPDIR, because the length of a socket path is limited.
         let dir = tempfile::Builder::new().prefix("hm").tempdir_in("/tmp").unwrap();
         let with_lease = if plan.lease { plan.nodes.iter().cloned().collect() } else { BTreeSet::new() };
         let with_lease = RefCell::new(with_lease);
@@ -167,7 +169,7 @@ impl Lab {
         self.node_dir(node).join("pid")
     }
 
-    /// Where a node's daemon keeps its votes.
+    /// The directory in which a node's daemon stores its vote records.
     pub(crate) fn state_dir(&self, node: &str) -> PathBuf {
         let name = format!("state-{node}");
         match (std::env::var_os(STATE_IN), self.dir().file_name()) {
@@ -181,7 +183,7 @@ impl Lab {
         self.plan.nodes.iter().map(String::as_str)
     }
 
-    /// The address of a node, of `x` too, who is a stranger.
+    /// The address of a node. This also works for `x`, which is not a cluster member.
     pub(crate) fn ip(&self, node: &str) -> Ipv4Addr {
         let [first, second, third] = self.net;
         Ipv4Addr::new(first, second, third, host_number(node))
@@ -192,14 +194,14 @@ impl Lab {
         SocketAddrV4::new(self.ip(node), PORT)
     }
 
-    /// A node's address as the configuration has it and `status` prints it.
+    /// A node's address as written in the configuration and printed by `status`.
     pub(crate) fn address(&self, node: &str) -> String {
         format!("tcp4://{}", self.ip(node))
     }
 
     // Configuration
 
-    /// The configuration of the plan.
+    /// The configuration generated from the plan.
     pub(crate) fn standard_config(&self) -> String {
         let mut text = String::new();
         for (name, value) in &self.plan.globals {
@@ -245,9 +247,9 @@ impl Lab {
         fs::write(self.config(), text).unwrap();
     }
 
-    /// What the names of a laboratory with names of its own stand for from now on (hosts(5)), and who else is asked (resolv.conf(5)).
+    /// Sets the contents of hosts(5) and resolv.conf(5) for a lab with private name resolution.
     pub(crate) fn write_names(&self, hosts: &str, resolv: &str) {
-        // In place: the daemons have these very files in the place of the system's.
+        // Write in place, because these files are bind-mounted over the system's.
         fs::write(self.dir().join("hosts"), hosts).unwrap();
         fs::write(self.dir().join("resolv.conf"), resolv).unwrap();
     }
@@ -271,7 +273,7 @@ impl Lab {
                 command.args(["-n", node]);
                 command
             }
-            // Takes its name from its host, whose name has a domain.
+            // The daemon takes its node name from the host name, which includes a domain.
             Place::Hosts(hosts) => {
                 let mut command = hosts.command(node, "unshare");
                 let names = if self.plan.own_names { OWN_NAMES } else { ":" };
@@ -283,19 +285,20 @@ impl Lab {
         };
         command.arg("-c").arg(self.config()).arg("-P").arg(self.pidfile(node)).arg("-s").arg(self.state_dir(node));
         command.args((!self.with_lease.borrow().contains(node)).then_some("--legacy-peers")).args(arguments);
-        // As a service manager does: every call of a script gets all that is there, and cargo has a lot.
+        // Clear the environment as a service manager does. Every hook inherits it, and cargo sets many variables.
         command.env_clear().envs(std::env::var_os("PATH").map(|path| ("PATH", path)));
         command.env(process::MARK, self.node_dir(node)).stdin(Stdio::null());
         command
     }
 
-    /// Starts a node's daemon in the foreground with more arguments, its output in the node's log, and returns at once.
+    /// Starts a node's daemon in the foreground with extra arguments and returns at once. Its output goes to the node's
+    /// log.
     pub(crate) fn spawn_with(&self, node: &str, more: &[&str]) {
         self.spawn_under(node, &[], more);
     }
 
-    /// As `spawn_with`, through a command, if any, that prepares the ground and then becomes the daemon (`env`, `setpriv`,
-    /// `sh -c '...; exec "$@"' sh`).
+    /// Like `spawn_with`, but through an optional wrapper command that sets something up and then executes the daemon
+    /// (`env`, `setpriv`, `sh -c '...; exec "$@"' sh`).
     pub(crate) fn spawn_under(&self, node: &str, wrapper: &[&str], more: &[&str]) {
         let log = OpenOptions::new().create(true).append(true).open(self.log_path(node)).unwrap();
         let mut command = under(wrapper, self.daemon_command(node, &[&["-F"], more].concat()));
@@ -312,7 +315,7 @@ impl Lab {
         self.start_under(node, &[]);
     }
 
-    /// As `start`, through a command as for `spawn_under`.
+    /// Like `start`, but through a wrapper command as in `spawn_under`.
     pub(crate) fn start_under(&self, node: &str, wrapper: &[&str]) {
         self.spawn_under(node, wrapper, &[]);
         wait_for(&format!("the daemon of {node} answers"), || {
@@ -321,7 +324,7 @@ impl Lab {
         });
     }
 
-    /// From its next start on, a node's daemon goes by the lease, or (`false`) speaks protocol 0.
+    /// Sets whether a node's daemon uses the lease or protocol 0 from its next start.
     pub(crate) fn set_lease(&self, node: &str, lease: bool) {
         let mut with_lease = self.with_lease.borrow_mut();
         _ = if lease { with_lease.insert(node.to_owned()) } else { with_lease.remove(node) };
@@ -332,7 +335,7 @@ impl Lab {
         self.nodes().for_each(|node| self.start(node));
     }
 
-    /// True while the node's daemon has not ended.
+    /// Whether the node's daemon is running.
     pub(crate) fn is_up(&self, node: &str) -> bool {
         self.daemons.borrow_mut().get_mut(node).is_some_and(|child| child.try_wait().unwrap().is_none())
     }
@@ -344,12 +347,13 @@ impl Lab {
         i32::try_from(child.id()).unwrap()
     }
 
-    /// The processes of a node's daemon: itself, its workers, their hooks. Not what the hooks have left running.
+    /// A node's daemon, its workers and their hooks. Processes that the hooks left running are not included.
     pub(crate) fn tree(&self, node: &str) -> Vec<i32> {
         process::tree(self.pid(node))
     }
 
-    /// What a node's daemon has started, and the workers that one of these has forked. Not what workers start.
+    /// The children of a node's daemon, and the workers forked by the fork server. Children of workers are not
+    /// included.
     pub(crate) fn started(&self, node: &str) -> Vec<i32> {
         let mut all = process::children(self.pid(node));
         let forkers = all.iter().copied().filter(|pid| process::title(*pid).as_deref() == Some(FORKER));
@@ -358,7 +362,7 @@ impl Lab {
         all
     }
 
-    /// Titles of a node's workers, in order of the alphabet.
+    /// The titles of a node's workers, sorted.
     pub(crate) fn workers(&self, node: &str) -> Vec<String> {
         let titles = self.started(node).into_iter().filter_map(process::title);
         let mut titles: Vec<String> = titles.filter(|title| title.starts_with("hastmon: ")).collect();
@@ -393,20 +397,20 @@ impl Lab {
         process::signal(self.pid(node), signal);
     }
 
-    /// Waits until a node's daemon has ended: its exit code, or 128 and the number of the signal.
+    /// Waits until a node's daemon has exited. Returns its exit code, or 128 plus the signal number.
     pub(crate) fn ended(&self, node: &str) -> i32 {
         wait_for(&format!("the daemon of {node} has ended"), || !self.is_up(node));
         let mut daemons = self.daemons.borrow_mut();
         exit_code(daemons.get_mut(node).expect("it had one").wait().unwrap())
     }
 
-    /// Ends a node's daemon as an administrator does: its exit code.
+    /// Stops a node's daemon with SIGTERM and returns its exit code.
     pub(crate) fn stop(&self, node: &str) -> i32 {
         self.signal(node, Signal::TERM);
         self.ended(node)
     }
 
-    /// kill -9 for a node's main daemon, and for nothing else.
+    /// Kills only a node's main daemon, with SIGKILL.
     pub(crate) fn kill(&self, node: &str) {
         self.signal(node, Signal::KILL);
         self.ended(node);
@@ -420,7 +424,7 @@ impl Lab {
         run(Command::new(hastmonctl()).arg(subcommand).arg("-c").arg(self.config()).args(["-n", node]).args(rest))
     }
 
-    /// What `hastmonctl history` shows of a node, whose daemon may be dead.
+    /// The output of `hastmonctl history` for a node. Its daemon need not be running.
     pub(crate) fn ctl_history(&self, node: &str, arguments: &[&str]) -> String {
         let output = run(Command::new(hastmonctl()).arg("history").arg("-s").arg(self.state_dir(node)).args(arguments));
         assert_eq!(output.code, 0, "{}", output.stderr);
@@ -433,7 +437,8 @@ impl Lab {
         assert_eq!((output.code, output.stdout.as_str()), (0, ""), "role {role} on {node}: {}", output.stderr);
     }
 
-    /// The standard roles: the first node primary, the other runners secondary, watchdogs watch.
+    /// Sets the standard roles: `primary` on the first node, `watchdog` on the witnesses, and `secondary` on the
+    /// others.
     pub(crate) fn standard_roles(&self) {
         let (watchdogs, runners): (Vec<&str>, Vec<&str>) = self.nodes().partition(|node| is_watchdog(node));
         runners.iter().skip(1).for_each(|node| self.role(node, "secondary"));
@@ -441,8 +446,8 @@ impl Lab {
         watchdogs.iter().for_each(|node| self.role(node, "watchdog"));
     }
 
-    /// Starts all daemons, sets the standard roles, and waits until the resource runs on the first node, seen by all.
-    /// Nobody has complained by then.
+    /// Starts all daemons, sets the standard roles, and waits until all nodes see the resource running on the first
+    /// node. No complaint has been sent by then.
     pub(crate) fn run_standard(&self) {
         self.start_all();
         let (watchdogs, runners): (Vec<&str>, Vec<&str>) = self.nodes().partition(|node| is_watchdog(node));
@@ -464,7 +469,7 @@ impl Lab {
         Block::parse(&self.ctl(node, &["status"]).stdout)
     }
 
-    /// The block of the (first) resource; an empty one when the daemon does not answer.
+    /// The status block of the first resource; empty if the daemon does not answer.
     pub(crate) fn res(&self, node: &str) -> Block {
         self.status(node).into_iter().next().unwrap_or_default()
     }
@@ -485,7 +490,7 @@ impl Lab {
         let Ok(dir) = fs::read_dir(self.node_dir(node).join("run")) else { return Vec::new() };
         let run = self.node_dir(node).join("run");
         let service = |entry: fs::DirEntry| {
-            // As the script does: behind a short number stands the rest of a longer one.
+            // Read only the first line, as the script does: the rest of an older, longer number may follow it.
             let pid: i32 = fs::read_to_string(entry.path()).ok()?.lines().next()?.trim().parse().ok()?;
             let is_ours = fs::read_link(format!("/proc/{pid}/cwd")).is_ok_and(|cwd| cwd == run);
             is_ours.then(|| (entry.file_name().to_string_lossy().into_owned(), pid))
@@ -511,7 +516,7 @@ impl Lab {
         wait_for(&format!("the resource does not run on {node}"), || self.running(node) == 0);
     }
 
-    /// The resource dies of itself.
+    /// Kills the resource's process, as if it had crashed.
     pub(crate) fn kill_service(&self, node: &str, resource: &str) {
         let services = self.services(node);
         let (_, pid) = services.iter().find(|(name, _)| name == resource).expect("it runs here");
@@ -520,7 +525,7 @@ impl Lab {
         self.log(&format!("{node} died {resource}"));
     }
 
-    /// Shell text that the exec script of a node runs before it does `event`.
+    /// Sets shell text that a node's exec script runs before it handles `event`.
     pub(crate) fn before(&self, node: &str, event: &str, shell: &str) {
         let path = self.node_dir(node).join("before").join(event);
         let new = path.with_extension("new");
@@ -528,8 +533,11 @@ impl Lab {
         fs::rename(new, path).unwrap();
     }
 
-    /// Gives all nodes a fence script of this shell text, with more lines for the resource. Its calls are in the record, as `fence RESOURCE NODE`
-    /// of the node that calls it. What it does to a host it must say there itself, as `log NODE died [RESOURCE]`. Before the daemons start.
+    /// Configures a fence script with this shell text on all nodes, and adds `lines` to the resource. Call this before
+    /// the daemons start.
+    ///
+    /// Each run appears in the event log as `fence RESOURCE NODE` of the fencing node. The script must log its effect
+    /// itself, with `log NODE died [RESOURCE]`.
     pub(crate) fn fence_by(&self, shell: &str, lines: &str) {
         let path = self.dir().join("fence.sh");
         let script = format!(
@@ -544,42 +552,42 @@ impl Lab {
         self.write_config(&config.replacen("resource res {", &head, 1));
     }
 
-    /// Takes back what `before` has set.
+    /// Removes the shell text that `before` has set.
     pub(crate) fn as_usual(&self, node: &str, event: &str) {
         fs::remove_file(self.node_dir(node).join("before").join(event)).unwrap();
     }
 
-    // The record
+    // The event log
 
-    /// Appends what the test itself does to the resource or to a node.
+    /// Logs an action of the test itself on the resource or on a node.
     fn log(&self, what: &str) {
         let mut file = OpenOptions::new().append(true).open(self.dir().join("events")).unwrap();
         file.write_all(format!("{} {what} pid={}\n", now_ns(), std::process::id()).as_bytes()).unwrap();
     }
 
-    /// The whole record.
+    /// The whole event log.
     pub(crate) fn events(&self) -> Vec<Event> {
         parse(&fs::read_to_string(self.dir().join("events")).unwrap())
     }
 
-    /// What happened on a node, as `event arguments`.
+    /// The events of a node, each as `event arguments`.
     pub(crate) fn calls(&self, node: &str) -> Vec<String> {
         self.events().iter().filter(|event| event.node == node).map(Event::call).collect()
     }
 
-    /// How often something happened on a node, such as `start res`.
+    /// How often an event such as `start res` has occurred on a node.
     pub(crate) fn count(&self, node: &str, call: &str) -> usize {
         self.calls(node).iter().filter(|have| *have == call).count()
     }
 
-    /// Waits until something has happened on a node at least `times` times.
+    /// Waits until an event has occurred on a node at least `times` times.
     pub(crate) fn wait_call(&self, node: &str, call: &str, times: usize) {
         wait_for(&format!("`{call}` on {node}, {times} times"), || self.count(node, call) >= times);
     }
 
-    /// Waits until something has happened on a node after `since_ns`: the moment.
+    /// Waits until an event has occurred on a node after `since_ns`, and returns its time.
     pub(crate) fn wait_after(&self, since_ns: u64, node: &str, call: &str) -> u64 {
-        // The record's clock is cut off to 10 ms.
+        // Times in the event log are truncated to 10 ms.
         let since_ns = since_ns - since_ns % 10_000_000;
         let found = |event: &Event| event.at_ns >= since_ns && event.node == node && event.call() == call;
         wait_some(&format!("`{call}` on {node}"), || {
@@ -591,21 +599,21 @@ impl Lab {
         self.node_dir(node).join("log")
     }
 
-    /// What the node's daemon has said.
+    /// The log output of the node's daemon.
     pub(crate) fn log_text(&self, node: &str) -> String {
         fs::read(self.log_path(node)).map_or_else(|_| String::new(), |text| String::from_utf8_lossy(&text).into_owned())
     }
 
     // Faults
 
-    /// The host of a node loses its power: silence, no reset of any connection, and nothing runs there any more.
+    /// Simulates a power loss: all processes of the node die. On separate hosts no connection is reset either.
     pub(crate) fn power_off(&self, node: &str) {
         if let Place::Hosts(hosts) = &self.place {
             hosts.isolate(node);
         }
-        // The main daemon stands still first, or it would start others in place of those that are killed; and it dies last, or its workers
-        // would find it gone, and give their leases back. Nothing acts any more when all have got the signal; hundreds take longer until they
-        // are gone.
+        // Suspend the daemon first, or it would replace the killed processes. Kill it last, or its workers would notice
+        // its death and release their leases. No process acts once all have received the signal, although hundreds of
+        // them take longer to exit.
         let main = self.is_up(node).then(|| self.pid(node));
         if let Some(main) = main {
             process::freeze(main);
@@ -620,7 +628,7 @@ impl Lab {
         if self.daemons.borrow().contains_key(node) {
             self.ended(node);
         }
-        // It is from before the next boot, of which the clock of this machine knows nothing.
+        // A real reboot would invalidate the saved roles, but this machine's clock does not show one.
         let _ = fs::remove_file(self.node_dir(node).join("pid~roles"));
     }
 
@@ -632,24 +640,24 @@ impl Lab {
         }
     }
 
-    /// Stops (SIGSTOP) everything on a node, the resource too.
+    /// Suspends all processes of a node with SIGSTOP, including the resource.
     pub(crate) fn freeze(&self, node: &str) {
         process::signal_all(|| self.everything(node), Signal::STOP);
         self.log(&format!("{node} frozen"));
     }
 
-    /// Lets everything on a node go on (SIGCONT). What ran runs on.
+    /// Continues all processes of a node with SIGCONT, including the resource.
     pub(crate) fn thaw(&self, node: &str) {
         self.log(&format!("{node} thawed"));
         self.everything(node).into_iter().for_each(|pid| process::signal(pid, Signal::CONT));
     }
 
-    /// This test brings about two at once by itself; do not complain of it.
+    /// Disables the overlap check, for a test that causes an overlap on purpose.
     pub(crate) fn may_overlap(&self) {
         self.may_overlap.set(true);
     }
 
-    /// Panics when the resource has run on two nodes at once.
+    /// Panics if the resource has run on two nodes at once.
     pub(crate) fn assert_never_two(&self) {
         let found = self.two_at_once();
         assert!(found.is_empty(), "two at once: {found}");
@@ -659,7 +667,7 @@ impl Lab {
         overlaps(&self.events()).iter().map(ToString::to_string).collect::<Vec<_>>().join("; ")
     }
 
-    /// Everything there is to know, for a test that has failed.
+    /// Prints the configuration, status, logs and events, for a test that has failed.
     fn report(&self) {
         eprintln!("---- {} ----\n{}", self.config().display(), fs::read_to_string(self.config()).unwrap_or_default());
         for node in self.nodes() {
@@ -673,12 +681,12 @@ impl Lab {
 
 impl Drop for Lab {
     fn drop(&mut self) {
-        // Before anything is ended: of what runs while nodes go, one after the other, the record says nothing.
+        // Check before killing anything, because the event log does not track what runs during the teardown.
         let found = self.two_at_once();
         if std::thread::panicking() || !(found.is_empty() || self.may_overlap.get()) {
             self.report();
         }
-        // Backwards: those who would take over end before the one that they would take it from.
+        // Kill in reverse order, so that the standbys die before the primary and cannot take over.
         for node in self.plan.nodes.iter().rev() {
             process::kill_all(|| self.everything(node));
         }

@@ -1,14 +1,15 @@
-//! What tests of whole daemons share: a laboratory of nodes with a resource whose every call is on record.
+//! Shared support for tests with real daemons: a lab of nodes with a resource that logs every hook run.
 //!
-//! - `plan`: what a laboratory shall be; `command`, `status`: what a command gave, and what `hastmonctl status` has said
-//! - `lab`: directories, configuration, daemons, and the questions that tests ask of them
-//! - `hosts`: nodes as hosts of their own (network namespaces), whose links can be cut
-//! - `events`: the resource's log, and the proof that it never ran twice at once
-//! - `peer`: protocol 0 written a second time, from its description, to stand for an original
-//! - `terminal`: a terminal of which a test reads the screen and types the keys; `picture`: what it looks like
-//! - `process`, `time`: `/proc`, one clock, one way to wait
+//! - `plan`: the description of a lab
+//! - `command`, `status`: running commands, and parsing the output of `hastmonctl status`
+//! - `lab`: directories, configuration and daemons, and queries about them
+//! - `hosts`: nodes as separate hosts (network namespaces), whose links can be cut
+//! - `events`: the resource's event log, and the check that it never ran on two nodes at once
+//! - `peer`: an independent implementation of protocol 0 that acts as a legacy node
+//! - `terminal`, `picture`: a pseudo-terminal that a test can read and type on, and its rendering as SVG
+//! - `process`, `time`: `/proc`, the clock and waiting
 //!
-//! Nothing here uses the daemon's own code: what it gets wrong must not be wrong here in the same way.
+//! These modules use none of the daemon's code, so that a bug there is not repeated here.
 
 pub(crate) mod command;
 pub(crate) mod events;

@@ -1,5 +1,5 @@
-//! Protocol 0, written a second time from its description: a test's own original to speak with the daemon.
-//! Never uses the daemon's codec, so that an error there does not cancel itself out here.
+//! An independent implementation of protocol 0, written from its description, with which a test acts as a legacy node.
+//! It never uses the daemon's codec, so that a bug there cannot cancel itself out.
 
 use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
@@ -15,7 +15,7 @@ use super::time::{PATIENCE, now_ns};
 /// The port of protocol 0.
 pub(crate) const PORT: u16 = 8458;
 
-/// No message of a test is longer; a longer one is a broken size.
+/// No test message is longer than this, so a larger size means a corrupt header.
 const MAX_SIZE: usize = 1 << 20;
 
 pub(crate) const INIT: u8 = 1;
@@ -25,7 +25,7 @@ pub(crate) const SECONDARY: u8 = 3;
 pub(crate) const RUN: u8 = 3;
 pub(crate) const STOPPED: u8 = 5;
 
-/// A value of a message, of the types that originals send.
+/// A value in a message, of one of the types that legacy nodes send.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Value {
     U8(u8),
@@ -36,7 +36,7 @@ pub(crate) enum Value {
     Text(String),
 }
 
-/// The pairs of a message, in its order.
+/// The name-value pairs of a message, in order.
 pub(crate) type Fields = Vec<(String, Value)>;
 
 impl Value {
@@ -87,7 +87,7 @@ fn pad(bytes: &mut Vec<u8>, unit: &[u8]) {
     bytes.resize(bytes.len() + unit.len().next_multiple_of(8) - unit.len(), 0);
 }
 
-/// A whole message; padding is zero.
+/// Encodes a whole message, padded with zeros.
 pub(crate) fn encode(fields: &Fields) -> Vec<u8> {
     let mut body = Vec::new();
     for (name, value) in fields {
@@ -102,7 +102,7 @@ pub(crate) fn encode(fields: &Fields) -> Vec<u8> {
     [&[0], u32::try_from(body.len()).unwrap().to_le_bytes().as_slice(), &body].concat()
 }
 
-/// The pairs of a whole message. Panics on anything that is not well formed: what the daemon sends must be.
+/// Decodes a whole message. Panics if it is malformed, because the daemon must never send such a message.
 pub(crate) fn decode(message: &[u8]) -> Fields {
     let (head, mut body) = message.split_at(5);
     assert_eq!(head[0], 0, "version of the protocol");
@@ -139,7 +139,7 @@ impl Key {
         Self { algorithm: algorithm.to_owned(), secret: secret.to_owned() }
     }
 
-    /// `auth_hash` for a connection between these two, at `now` seconds since 1970.
+    /// Computes `auth_hash` for a connection from `client` to `server`, at `now` seconds since 1970.
     pub(crate) fn hash(&self, now: u64, client: &SocketAddr, server: &SocketAddr) -> Vec<u8> {
         use sha1::digest::Digest;
         let text = format!("{now}tcp4://{client}tcp4://{server}{}", self.secret);
@@ -162,7 +162,7 @@ impl Key {
         fields([("now", Value::U64(now)), ("auth_hash", Value::Bytes(self.hash(now, client, server)))])
     }
 
-    /// True when the message carries this key's signature for this connection.
+    /// Whether the message carries this key's signature for this connection.
     pub(crate) fn verifies(&self, message: &Fields, client: &SocketAddr, server: &SocketAddr) -> bool {
         match (get(message, "now"), get(message, "auth_hash")) {
             (Some(Value::U64(now)), Some(Value::Bytes(hash))) => *hash == self.hash(*now, client, server),
@@ -178,7 +178,7 @@ pub(crate) struct Wire {
 }
 
 impl Wire {
-    /// Connects from one address of this host to another's port.
+    /// Connects from the given local address.
     pub(crate) fn connect(from: Ipv4Addr, to: SocketAddrV4) -> io::Result<Wire> {
         let socket = socket_with(AddressFamily::INET, SocketType::STREAM, SocketFlags::CLOEXEC, None)?;
         bind(&socket, &SocketAddrV4::new(from, 0))?;
@@ -200,12 +200,12 @@ impl Wire {
         self.stream.peer_addr().unwrap()
     }
 
-    /// The signature of the side that has connected; nothing without a key.
+    /// The signature of the connecting side; empty without a key.
     fn signature(&self, key: Option<&Key>) -> Fields {
         key.map(|key| key.sign(&self.client(), &self.server())).unwrap_or_default()
     }
 
-    /// Sends bytes; that the other side has hung up shows when its answer is read.
+    /// Sends bytes and ignores errors. A closed connection is detected when the reply is read.
     pub(crate) fn send(&mut self, message: &[u8]) {
         let _ = self.stream.write_all(message);
     }
@@ -232,14 +232,14 @@ impl Wire {
     }
 }
 
-/// Sends one message on a connection of its own; all that is answered until the other side closes.
+/// Sends one message on a new connection. Returns all replies until the other side closes it.
 pub(crate) fn ask(from: Ipv4Addr, to: SocketAddrV4, message: &[u8]) -> Vec<Vec<u8>> {
     let mut wire = Wire::connect(from, to).expect("the daemon listens");
     wire.send(message);
     std::iter::from_fn(|| wire.receive()).collect()
 }
 
-/// Sends pairs with a signature before them, on a connection of their own: all answers until the other side closes.
+/// Sends a signed request on a new connection. Returns all replies until the other side closes it.
 pub(crate) fn ask_signed(
     from: Ipv4Addr,
     to: SocketAddrV4,
@@ -256,23 +256,23 @@ fn ask_with_key(from: Ipv4Addr, to: SocketAddrV4, request: Fields, key: Option<&
     ask_signed(from, to, request, |client, server| key.map(|key| key.sign(client, server)).unwrap_or_default())
 }
 
-/// The pairs of a watchdog's poll.
+/// The pairs of a witness's poll.
 pub(crate) fn poll_of(resource: &str) -> Fields {
     fields([("type", Value::U8(1)), ("cmd", Value::U8(2)), ("resource0", text(resource))])
 }
 
-/// A watchdog's poll: the answer, or nothing when it was refused without a word.
+/// Sends a witness's poll. Returns the reply, or `None` if the connection was closed without one.
 pub(crate) fn poll(from: Ipv4Addr, to: SocketAddrV4, resource: &str, key: Option<&Key>) -> Option<Vec<u8>> {
     ask_with_key(from, to, poll_of(resource), key).into_iter().next()
 }
 
-/// A watchdog's complaint. Nobody answers it.
+/// Sends a witness's complaint, which has no reply.
 pub(crate) fn complain(from: Ipv4Addr, to: SocketAddrV4, resource: &str, key: Option<&Key>) {
     let complaint = fields([("resource", text(resource)), ("type", Value::U8(2))]);
     assert_eq!(ask_with_key(from, to, complaint, key), Vec::<Vec<u8>>::new(), "a complaint has no answer");
 }
 
-/// A request to set the role of `res` over the network: the answer.
+/// Sends a request over the network to set the role of `res`, and returns the reply.
 pub(crate) fn set_role(from: Ipv4Addr, to: SocketAddrV4, role: u8, key: Option<&Key>) -> Option<Vec<u8>> {
     let request =
         fields([("type", Value::U8(1)), ("cmd", Value::U8(1)), ("role", Value::U8(role)), ("resource0", text("res"))]);
@@ -285,12 +285,13 @@ pub(crate) struct Session {
     first: Wire,
     second: Wire,
     seq: u64,
-    /// What the secondary answered to step 1 and to step 2.
+    /// The secondary's replies to steps 1 and 2 of the handshake.
     pub(crate) answers: [Vec<u8>; 2],
 }
 
 impl Session {
-    /// Goes through both steps as an original primary does. `Err` has the refusal's message, empty when there was none.
+    /// Performs both handshake steps as a legacy primary does. `Err` contains the refusal message, which is empty if
+    /// none was sent.
     pub(crate) fn open(
         from: Ipv4Addr,
         to: SocketAddrV4,
@@ -318,19 +319,19 @@ impl Session {
         Ok(Session { first, second, seq: 0, answers: [token_message, resuid_message] })
     }
 
-    /// One heartbeat and its answer; nothing when the secondary has gone.
+    /// Sends one heartbeat and returns the reply; `None` if the secondary has closed the connection.
     pub(crate) fn heartbeat(&mut self, state: u8) -> Option<Vec<u8>> {
         self.seq += 1;
         self.first.send(&heartbeat(state, self.seq));
         self.second.receive()
     }
 
-    /// The first bytes of a heartbeat, and no more.
+    /// Sends only the first `size` bytes of a heartbeat.
     pub(crate) fn send_part(&mut self, state: u8, size: usize) {
         self.first.send(&heartbeat(state, self.seq + 1)[..size]);
     }
 
-    /// True when the secondary has closed both connections (waits for it).
+    /// Waits and returns whether the secondary has closed both connections.
     pub(crate) fn ends(mut self) -> bool {
         self.first.receive().is_none() && self.second.receive().is_none()
     }
@@ -346,15 +347,15 @@ pub(crate) fn heartbeat_answer(state: u8, seq: u64) -> Vec<u8> {
     encode(&fields([("seq", Value::U64(seq)), ("state", Value::U8(state))]))
 }
 
-/// A message that an `Original` has got.
+/// A message that an `Original` has received.
 #[derive(Clone, Debug)]
 pub(crate) struct Received {
     pub(crate) at_ns: u64,
-    /// Number of the connection, in the order in which they came.
+    /// The number of the connection, in order of arrival.
     pub(crate) connection: usize,
     pub(crate) raw: Vec<u8>,
     pub(crate) fields: Fields,
-    /// Whether it carries the signature of the key that both have.
+    /// Whether the message is signed with the shared key.
     pub(crate) signed: bool,
 }
 
@@ -382,12 +383,13 @@ impl Received {
     }
 }
 
-/// True for a watchdog's complaint.
+/// Whether the message is a witness's complaint.
 pub(crate) fn is_complaint(message: &Fields) -> bool {
     get(message, "type") == Some(&Value::U8(2))
 }
 
-/// An original that listens: what it answers is set by its role and its state, which a test may change at any time.
+/// A fake legacy node that accepts connections. Its replies depend on its role and state, which a test may change at
+/// any time.
 pub(crate) struct Original {
     shared: Arc<Shared>,
 }
@@ -405,7 +407,7 @@ struct Shared {
 }
 
 impl Original {
-    /// Listens on `address`, with the role and state that it shall report.
+    /// Listens on `address` and reports this role and state.
     pub(crate) fn listen(address: Ipv4Addr, role: u8, state: u8, priority: i32, key: Option<Key>) -> Original {
         let address = SocketAddrV4::new(address, PORT);
         let listener = TcpListener::bind(address).expect("the address of a stand-in is free");
@@ -425,7 +427,7 @@ impl Original {
         Original { shared }
     }
 
-    /// What this original is from now on.
+    /// Changes the role and state that this node reports.
     pub(crate) fn set(&self, role: u8, state: u8) {
         self.shared.role.store(role, Ordering::SeqCst);
         self.shared.state.store(state, Ordering::SeqCst);
@@ -436,7 +438,7 @@ impl Original {
         self.shared.received.lock().unwrap().clone()
     }
 
-    /// The messages so far that are `so`.
+    /// The messages received so far that match a predicate.
     pub(crate) fn those(&self, so: impl Fn(&Received) -> bool) -> Vec<Received> {
         self.received().into_iter().filter(|message| so(message)).collect()
     }
@@ -445,7 +447,7 @@ impl Original {
 impl Drop for Original {
     fn drop(&mut self) {
         self.shared.closed.store(true, Ordering::SeqCst);
-        // Wakes the listener, which then goes.
+        // Wake the listener thread so that it exits.
         let _ = TcpStream::connect(self.shared.address);
     }
 }
@@ -462,7 +464,8 @@ impl Shared {
         }
     }
 
-    /// The next message, kept for the test. A connection that is kept open may be silent for longer than a test lasts.
+    /// Receives the next message and stores it for the test. There is no timeout, because an open connection may stay
+    /// silent for the whole test.
     fn next(&self, wire: &mut Wire, client: SocketAddr, connection: usize) -> Option<Fields> {
         wire.stream.set_read_timeout(None).unwrap();
         let raw = wire.receive()?;
@@ -489,7 +492,7 @@ impl Shared {
         if role == SECONDARY {
             let token = now_ns().to_le_bytes().repeat(2);
             let message = encode(&fields([("token", Value::Bytes(token.clone()))]));
-            // Known before it is told: the primary comes with it at once.
+            // Lock before sending the token, because the primary presents it at once.
             let mut tokens = self.tokens.lock().unwrap();
             wire.send(&message);
             tokens.insert(token, wire.stream);
@@ -503,7 +506,8 @@ impl Shared {
         }
     }
 
-    /// Serves the primary until it goes: heartbeats come on its first connection, answers leave on its second.
+    /// Serves the primary until it disconnects. Heartbeats arrive on its first connection, and replies go out on its
+    /// second.
     fn second_step(&self, mut answers: Wire, client: SocketAddr, connection: usize, proof: &Fields, token: &[u8]) {
         let Some(first) = self.tokens.lock().unwrap().remove(token) else { return };
         let mut first = Wire::over(first);

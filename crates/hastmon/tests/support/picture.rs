@@ -1,11 +1,11 @@
-//! What a terminal's screen looks like, as a picture for the pages (SVG). Knows the colours that programs name by a number.
+//! Renders a terminal screen as SVG for the documentation. Supports the numbered colours.
 
 use std::fmt::Write as _;
 
-/// How a letter looks.
+/// The style of a character.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Look {
-    /// One of the sixteen that terminals have.
+    /// One of the sixteen standard terminal colours.
     colour: Option<u8>,
     is_bold: bool,
     is_reversed: bool,
@@ -24,7 +24,7 @@ impl Default for Cell {
 }
 
 impl Look {
-    /// Takes the parameters of a sequence that selects how letters look (SGR of ECMA-48).
+    /// Applies the parameters of an SGR sequence (ECMA-48).
     pub(crate) fn obey(&mut self, parameters: &str) {
         let mut numbers = parameters.split(';').map(|number| number.parse().unwrap_or(0_u8));
         while let Some(number) = numbers.next() {
@@ -44,7 +44,7 @@ impl Look {
     }
 }
 
-/// Pixels of a letter, and around the screen.
+/// The size of a character cell and of the margin, in pixels.
 const WIDTH: usize = 8;
 const HEIGHT: usize = 17;
 const EDGE: usize = 12;
@@ -56,7 +56,7 @@ const COLOURS: [&str; 16] = [
     "#b5e890", "#ffd68a", "#8cc8ff", "#e29bf3", "#7fdbe6", "#ffffff",
 ];
 
-/// The picture of a screen.
+/// Renders a screen as SVG.
 pub(crate) fn of(rows: &[Vec<Cell>]) -> String {
     let columns = rows.iter().map(Vec::len).max().unwrap_or(0);
     let (width, height) = (columns * WIDTH + 2 * EDGE, rows.len() * HEIGHT + 2 * EDGE);
@@ -85,7 +85,7 @@ fn draw(text: &mut String, run: &[Cell], x: usize, y: usize) {
     }
     let colour = if look.is_reversed { BACKGROUND } else { colour };
     let weight = if look.is_bold { " font-weight=\"bold\"" } else { "" };
-    // Each word stands in its columns, however wide the letters of the font are.
+    // Position each word at its column, so that the font's character width does not matter.
     let mut x = x;
     for word in letters.split(' ') {
         let width = word.chars().count() * WIDTH;

@@ -1,14 +1,14 @@
-//! What a laboratory shall be: its nodes, its resources and its settings.
+//! The description of a lab: its nodes, resources and settings.
 
 use std::collections::BTreeMap;
 
-/// True for the nodes that the standard configuration takes as watchdogs.
+/// Whether the standard configuration makes this node a witness.
 pub(super) fn is_watchdog(node: &str) -> bool {
     matches!(node, "w" | "v")
 }
 
-/// The standard is: heartbeat 1 s, complaint_count 3, timeout 2 s; every node but `w` and `v`
-/// runs the resource, priority by its place; those two watch.
+/// Describes a lab. The defaults are a heartbeat of 1 s, `complaint_count` 3 and a timeout of 2 s. `w` and `v` are
+/// witnesses. All other nodes can run the resource, with priorities in list order.
 #[derive(Clone, Debug)]
 pub(crate) struct Plan {
     pub(super) nodes: Vec<String>,
@@ -29,7 +29,7 @@ impl Plan {
             ("heartbeat_interval", "1"),
             ("complaint_count", "3"),
             ("complaint_interval", "60"),
-            // It means nothing to protocol 0.
+            // Protocol 0 ignores the lease.
             ("lease", "1h"),
         ];
         let runners = nodes.iter().filter(|node| !is_watchdog(node));
@@ -46,14 +46,15 @@ impl Plan {
         }
     }
 
-    /// The daemons speak protocol 1, and a primary needs a majority. Otherwise they speak protocol 0, as beside originals.
+    /// Makes the daemons use protocol 1, in which a primary needs a quorum. By default they use protocol 0, as with
+    /// legacy nodes.
     pub(crate) fn lease(mut self) -> Plan {
         self.lease = true;
         self.globals.remove("lease");
         self
     }
 
-    /// Sets a parameter of the whole file.
+    /// Sets a global parameter.
     pub(crate) fn set(mut self, name: &str, value: &str) -> Plan {
         self.globals.insert(name.to_owned(), value.to_owned());
         self
@@ -84,14 +85,15 @@ impl Plan {
         self
     }
 
-    /// The resources are files and not processes, and calls of `status` are not logged: for hundreds of them.
+    /// Uses files instead of processes as resources, and does not log `status` runs. This is for tests with hundreds of
+    /// resources.
     pub(crate) fn files(mut self) -> Plan {
         self.files = true;
         self
     }
 
-    /// The daemons know the names that stand in the laboratory's files `hosts` and `resolv.conf` alone (`Lab::write_names`); needs root.
-    /// `None` when such tests are to be skipped.
+    /// Makes the daemons resolve names only through the lab's `hosts` and `resolv.conf` (`Lab::write_names`). Needs
+    /// root. Returns `None` if such tests are skipped.
     pub(crate) fn own_names(mut self) -> Option<Plan> {
         self.own_names = true;
         (!super::hosts::are_skipped()).then_some(self)

@@ -1,4 +1,5 @@
-//! Processes as `/proc` shows them. Asks about any process, ends only those that carry the mark of a laboratory.
+//! Inspects processes through `/proc` and sends signals. Tests may inspect any process, but kill only those that belong
+//! to a lab.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -7,10 +8,10 @@ use std::time::Duration;
 
 use rustix::process::{Pid, Signal};
 
-/// The environment variable that marks all processes of a laboratory; its value is the node's directory.
+/// The environment variable that marks all processes of a lab. Its value is the node's directory.
 pub(crate) const MARK: &str = "HASTMON_LAB";
 
-/// One line of `/proc/PID/stat`, as far as tests ask.
+/// The fields of `/proc/PID/stat` that tests use.
 #[derive(Clone, Debug)]
 pub(crate) struct Stat {
     pub(crate) state: char,
@@ -24,7 +25,7 @@ pub(crate) fn pids() -> Vec<i32> {
     dir.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok()).collect()
 }
 
-/// What `/proc/PID/stat` says; nothing when the process is gone.
+/// Reads `/proc/PID/stat`; `None` if the process is gone.
 pub(crate) fn stat(pid: i32) -> Option<Stat> {
     let text = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
     // The name may hold spaces and parentheses; the last one closes it.
@@ -36,12 +37,12 @@ pub(crate) fn stat(pid: i32) -> Option<Stat> {
     })
 }
 
-/// True while the process is there and not a zombie.
+/// Whether the process exists and is not a zombie.
 pub(crate) fn alive(pid: i32) -> bool {
     stat(pid).is_some_and(|stat| !matches!(stat.state, 'Z' | 'X'))
 }
 
-/// The command line, its arguments joined by spaces: a worker's title when it has but one argument.
+/// The command line, with its arguments joined by spaces. For a worker this is its title.
 pub(crate) fn title(pid: i32) -> Option<String> {
     let raw = fs::read(format!("/proc/{pid}/cmdline")).ok()?;
     let text = String::from_utf8_lossy(&raw).trim_end_matches('\0').replace('\0', " ");
@@ -71,7 +72,7 @@ pub(crate) fn tree(pid: i32) -> Vec<i32> {
     found
 }
 
-/// Children of `pid` that have ended and that nobody has waited for.
+/// Children of `pid` that have exited but have not been reaped.
 pub(crate) fn zombies(pid: i32) -> Vec<i32> {
     children(pid).into_iter().filter(|child| stat(*child).is_some_and(|stat| stat.state == 'Z')).collect()
 }
@@ -112,8 +113,7 @@ pub(crate) fn marked(value: &str) -> Vec<i32> {
     pids().into_iter().filter(is_marked).filter(|pid| alive(*pid)).collect()
 }
 
-/// Connections that wait for the other side's first answer (SYN_SENT), as `local -> remote` in the kernel's notation.
-/// Lists all of this network's, whoever's they are.
+/// All connections in this network namespace that are in the state SYN_SENT, as (local, remote).
 pub(crate) fn connecting() -> Vec<(SocketAddrV4, SocketAddrV4)> {
     const SYN_SENT: &str = "02";
     let text = fs::read_to_string("/proc/net/tcp").unwrap_or_default();
@@ -125,27 +125,28 @@ pub(crate) fn connecting() -> Vec<(SocketAddrV4, SocketAddrV4)> {
     text.lines().filter_map(entry).collect()
 }
 
-/// Reads `0100007F:2152`: the address in the machine's byte order, the port in the reader's.
+/// Parses `0100007F:2152`. The address is in the machine's byte order, and the port is a plain hexadecimal number.
 fn kernel_address(text: &str) -> Option<SocketAddrV4> {
     let (address, port) = text.split_once(':')?;
     let address = u32::from_str_radix(address, 16).ok()?.to_ne_bytes();
     Some(SocketAddrV4::new(address.into(), u16::from_str_radix(port, 16).ok()?))
 }
 
-/// Sends a signal; that the process is gone already is no error.
+/// Sends a signal. A process that no longer exists is not an error.
 pub(crate) fn signal(pid: i32, signal: Signal) {
     if let Some(pid) = Pid::from_raw(pid) {
         let _ = rustix::process::kill_process(pid, signal);
     }
 }
 
-/// Stops a process, and waits until it stands still: the signal alone takes a moment to have an effect.
+/// Sends SIGSTOP and waits until the process has stopped, because the signal takes a moment to have an effect.
 pub(crate) fn freeze(pid: i32) {
     signal(pid, Signal::STOP);
     super::time::wait_for("the process stands still", || stat(pid).is_none_or(|stat| stat.state == 'T'));
 }
 
-/// Sends a signal to all that `list` finds, until it finds nobody new: one may be born between the list and the signal.
+/// Signals every process that `list` returns, repeating until it returns no new one. A process may be created between
+/// listing and signalling.
 pub(crate) fn signal_all(mut list: impl FnMut() -> Vec<i32>, what: Signal) {
     let mut told = BTreeSet::new();
     loop {
@@ -157,7 +158,8 @@ pub(crate) fn signal_all(mut list: impl FnMut() -> Vec<i32>, what: Signal) {
     }
 }
 
-/// kill -9 for all that `list` finds, until it finds none: what forks meanwhile is found the next time.
+/// Sends SIGKILL to every process that `list` returns, repeating until it is empty. This also catches processes forked
+/// in the meantime.
 pub(crate) fn kill_all(mut list: impl FnMut() -> Vec<i32>) {
     for _ in 0..200 {
         let found = list();

@@ -1,4 +1,4 @@
-//! Traffic and output recorded from originals, as the tests read it.
+//! Reads traffic and output that were recorded from legacy nodes.
 
 use std::path::Path;
 
@@ -6,7 +6,7 @@ use serde_json::Value as Json;
 
 use super::peer::{Fields, Value, decode, encode};
 
-/// One file of recordings.
+/// Loads one file of recordings.
 pub(crate) fn load(name: &str) -> Json {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../core/tests/recorded").join(name);
     let text = std::fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
@@ -19,7 +19,8 @@ pub(crate) fn bytes(message: &Json) -> Vec<u8> {
     (0..hex.len()).step_by(2).map(|at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap()).collect()
 }
 
-/// The same message with padding of zeros (originals send what lay in memory) and with some texts replaced.
+/// Normalizes a message: zeroes the padding, in which legacy nodes send uninitialized memory, and replaces the given
+/// texts.
 pub(crate) fn normal(message: &[u8], replace: &[(&str, &str)]) -> Vec<u8> {
     let mut all: Fields = decode(message);
     for (_, value) in &mut all {
@@ -32,14 +33,14 @@ pub(crate) fn normal(message: &[u8], replace: &[(&str, &str)]) -> Vec<u8> {
     encode(&all)
 }
 
-/// What `hastmonctl COMMAND` printed on a node: standard output, the first time that it was recorded.
+/// The standard output of the first recorded `hastmonctl COMMAND` on a node.
 pub(crate) fn printed(recording: &Json, node: &str, command: &str) -> String {
     let all = recording["control"].as_array().unwrap();
     let found = all.iter().find(|entry| entry["on"] == node && entry["command"] == command);
     found.expect("it was recorded")["stdout"].as_str().unwrap().to_owned()
 }
 
-/// What a client sent on the `nth` recorded connection to a server, both named as in the recording (`a`, `b`, `w`).
+/// The `nth` recorded connection from a client to a server, both named as in the recording (`a`, `b`, `w`).
 pub(crate) fn sent<'a>(recording: &'a Json, client: &str, server: &str, nth: usize) -> &'a Json {
     let address = |node: &str| format!("{}:", recording["hosts"][node].as_str().unwrap());
     let (client, server) = (address(client), address(server));

@@ -1,4 +1,4 @@
-//! What `hastmonctl status` prints, read as a script of an administrator would.
+//! Parses the output of `hastmonctl status`, as an administrator's script would.
 
 use std::collections::BTreeMap;
 
@@ -11,19 +11,19 @@ pub(crate) struct Block {
     pub(crate) state: Option<String>,
     pub(crate) attempts: Option<u32>,
     pub(crate) complaints: u32,
-    /// Address and what stands in parentheses.
+    /// Each remote's address and the state shown in parentheses.
     pub(crate) remotes: Vec<(String, Option<String>)>,
-    /// What it says of the lease: `epoch`, `lease`, `votes`, `protection`, `standby`, `waits`.
+    /// The lines about the lease, by key: `epoch`, `lease`, `votes`, `protection`, `standby`, `waits` and others.
     pub(crate) lease: BTreeMap<String, String>,
 }
 
 impl Block {
-    /// What it says under a name of the lease; nothing when there is no such line.
+    /// The value of a lease line; empty if there is no such line.
     pub(crate) fn says(&self, name: &str) -> &str {
         self.lease.get(name).map_or("", String::as_str)
     }
 
-    /// Whether it is connected to all of its remotes.
+    /// Whether the node is connected to all of its remotes.
     pub(crate) fn is_connected(&self) -> bool {
         self.remotes.iter().all(|(_, state)| state.as_deref() == Some("connected"))
     }
@@ -60,7 +60,7 @@ impl Block {
             | "lateness" | "hardware" => {
                 self.lease.insert(key.to_owned(), value.to_owned());
             }
-            // One for each node.
+            // This key occurs once for each node.
             "lacks" => {
                 let told = self.lease.entry(key.to_owned()).or_default();
                 *told += &(if told.is_empty() { "" } else { "; " }.to_owned() + value);

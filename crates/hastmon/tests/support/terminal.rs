@@ -1,5 +1,5 @@
-//! A terminal (a pseudo-terminal of Linux) with one program on it: what its screen shows, what was written to it, and keys to type.
-//! Understands what a program writes that draws on the whole screen; anything else would show up as wrong text.
+//! A Linux pseudo-terminal that runs one program. A test can read the screen and the raw output, and type keys. It
+//! understands only the output of full-screen programs; other output may appear as wrong text.
 
 use std::fs::File;
 use std::io::{Read, Write};
@@ -15,17 +15,17 @@ use super::picture::{self, Cell, Look};
 use super::process;
 use super::time::{wait_for, wait_some};
 
-/// A terminal, and the program on it.
+/// A pseudo-terminal and the program that runs on it.
 pub(crate) struct Terminal {
     controller: File,
-    /// Held open so that its settings can be read when the program has ended.
+    /// Held open so that the terminal's settings can be read after the program has exited.
     user: OwnedFd,
     written: Arc<Mutex<Written>>,
     settings_before: String,
     child: Child,
 }
 
-/// What has been written to it.
+/// The program's output, raw and interpreted.
 #[derive(Default)]
 struct Written {
     bytes: Vec<u8>,
@@ -33,7 +33,7 @@ struct Written {
 }
 
 impl Terminal {
-    /// Runs a program, with the terminal as that which controls it.
+    /// Runs a program with a new pseudo-terminal as its controlling terminal.
     pub(crate) fn run(command: &Command, columns: u16, rows: u16) -> Terminal {
         let flags = OpenptFlags::RDWR | OpenptFlags::NOCTTY | OpenptFlags::CLOEXEC;
         let controller = openpt(flags).unwrap();
@@ -81,12 +81,12 @@ impl Terminal {
         picture::of(&self.written.lock().unwrap().screen.rows)
     }
 
-    /// Everything that was ever written to it.
+    /// All output written to the terminal so far.
     pub(crate) fn bytes(&self) -> String {
         String::from_utf8_lossy(&self.written.lock().unwrap().bytes).into_owned()
     }
 
-    /// Waits until the screen fits: its text.
+    /// Waits until the screen satisfies a predicate, and returns its text.
     #[track_caller]
     pub(crate) fn wait_until(&self, what: &str, so: impl Fn(&str) -> bool) -> String {
         let mut last = String::new();
@@ -109,14 +109,15 @@ impl Terminal {
         process::signal(i32::try_from(self.child.id()).unwrap(), signal);
     }
 
-    /// The exit code, as soon as the program has ended by itself. What it has written last may not be on the screen yet.
+    /// Waits until the program exits and returns its exit code. Its last output may not be on the screen yet.
     #[track_caller]
     pub(crate) fn ended(&mut self) -> Option<i32> {
         wait_for("the program has ended", || self.child.try_wait().unwrap().is_some());
         self.child.wait().unwrap().code()
     }
 
-    /// The program is not on the alternate screen, the cursor can be seen, and the settings are those of before.
+    /// Whether the terminal is restored: the alternate screen is off, the cursor is visible and the settings are the
+    /// original ones.
     pub(crate) fn is_as_before(&self) -> bool {
         let written = self.written.lock().unwrap();
         !written.screen.is_alternate && written.screen.has_cursor && settings(&self.user) == self.settings_before
@@ -131,7 +132,7 @@ impl Drop for Terminal {
 }
 
 fn spawn(command: &Command, user: &OwnedFd) -> Child {
-    // setsid does not fork here: the process is that of the program.
+    // setsid does not fork here, so the child process is the program itself.
     let mut whole = Command::new("setsid");
     whole.arg("--ctty").arg(command.get_program()).args(command.get_args());
     whole.env_remove("NO_COLOR").env("TERM", "xterm-256color").env("TZ", "UTC");
@@ -150,18 +151,18 @@ fn settings(user: &OwnedFd) -> String {
     format!("{:?}", tcgetattr(user).unwrap())
 }
 
-/// What a terminal shows, as far as it is told in the sequences of ECMA-48 that such programs use.
+/// The screen contents. Interprets the ECMA-48 sequences that full-screen programs use.
 #[derive(Default)]
 struct Screen {
     rows: Vec<Vec<Cell>>,
     columns: usize,
-    /// Of what is written next.
+    /// The style of the next character.
     look: Look,
     x: usize,
     y: usize,
     is_alternate: bool,
     has_cursor: bool,
-    /// The beginning of a sequence, or of a character.
+    /// An incomplete escape sequence or UTF-8 character.
     pending: Vec<u8>,
 }
 

@@ -1,13 +1,14 @@
-//! One clock for all tests, and one way to wait: until something is so, never for a while and in hope.
+//! The clock for all tests, and helpers that wait for a condition instead of sleeping for a fixed time.
 
 use std::time::Duration;
 
 use rustix::time::{ClockId, clock_gettime};
 
-/// How long a test waits for what must come. Generous: a busy machine may be slow, only a broken daemon never gets there.
+/// How long a test waits for an expected condition. It is generous, so that a broken daemon fails a test but a busy
+/// machine does not.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
 
-/// How often a waiting test looks.
+/// How often a waiting test checks its condition.
 const POLL: Duration = Duration::from_millis(20);
 
 /// Nanoseconds since boot, on the clock that `/proc/uptime` shows as well.
@@ -16,30 +17,30 @@ pub(crate) fn now_ns() -> u64 {
     u64::try_from(now.tv_sec).unwrap() * 1_000_000_000 + u64::try_from(now.tv_nsec).unwrap()
 }
 
-/// Nanoseconds as seconds, for people and for tables.
+/// Converts nanoseconds to seconds.
 #[expect(clippy::cast_precision_loss, reason = "nobody reads nanoseconds of a test's age")]
 pub(crate) fn seconds(ns: u64) -> f64 {
     ns as f64 / 1e9
 }
 
-/// Sleeps. Only for the loops here and for tests that let a span pass on purpose.
+/// Sleeps. Use it only in the polling loops here, and where a test must let time pass.
 #[expect(clippy::disallowed_methods, reason = "a test has no event loop to block")]
 pub(crate) fn pause(span: Duration) {
     std::thread::sleep(span);
 }
 
-/// Waits until `found` gives something; panics with `what` after `PATIENCE`.
+/// Waits until `found` returns a value. Panics with `what` after `PATIENCE`.
 #[track_caller]
 pub(crate) fn wait_some<T>(what: &str, found: impl FnMut() -> Option<T>) -> T {
     wait_some_within(PATIENCE, what, found)
 }
 
-/// As `wait_some`, with a span of its own.
+/// Like `wait_some`, with a custom timeout.
 #[track_caller]
 pub(crate) fn wait_some_within<T>(span: Duration, what: &str, mut found: impl FnMut() -> Option<T>) -> T {
     let start = now_ns();
     loop {
-        // Asked once more after the end: a test that slept too long must not fail for that.
+        // Check once more after the deadline, so that a test does not fail only because it slept too long.
         let late = u128::from(now_ns() - start) > span.as_nanos();
         if let Some(found) = found() {
             return found;
@@ -49,13 +50,13 @@ pub(crate) fn wait_some_within<T>(span: Duration, what: &str, mut found: impl Fn
     }
 }
 
-/// Waits until `so`; panics with `what` after `PATIENCE`.
+/// Waits until the condition holds. Panics with `what` after `PATIENCE`.
 #[track_caller]
 pub(crate) fn wait_for(what: &str, mut so: impl FnMut() -> bool) {
     wait_some(what, || so().then_some(()));
 }
 
-/// Looks for `span` long that something stays so; panics with `what` when it does not.
+/// Checks that the condition keeps holding for `span`. Panics with `what` if it does not.
 #[track_caller]
 pub(crate) fn stays(span: Duration, what: &str, mut so: impl FnMut() -> bool) {
     let start = now_ns();

@@ -1,4 +1,4 @@
-//! A daemon goes on with the workers of the one before, and one that hangs is replaced in time for that.
+//! Tests that a new daemon adopts the workers of its predecessor, and that a hung daemon is replaced in time for that.
 
 use std::fs;
 use std::os::unix::fs::FileTypeExt;
@@ -21,7 +21,7 @@ fn plan() -> Plan {
     Plan::new(&["a", "b", "w"]).lease()
 }
 
-/// The process on `a` whose title has these words.
+/// The process on `a` whose title contains this text.
 fn titled(lab: &Lab, words: &str) -> i32 {
     let is_it = |pid: &i32| process::title(*pid).is_some_and(|title| title.contains(words));
     wait_some(words, || lab.everything("a").into_iter().find(is_it))
@@ -31,20 +31,20 @@ fn worker(lab: &Lab) -> i32 {
     titled(lab, "(primary)")
 }
 
-/// The socket of a worker that waits.
+/// The adoption socket of a worker that waits for a daemon.
 fn door(directory: &Path) -> Option<PathBuf> {
     let is_it = |file: &fs::DirEntry| file.file_type().unwrap().is_socket() && file.file_name() != "control";
     fs::read_dir(directory).unwrap().flatten().find(is_it).map(|file| file.path())
 }
 
-/// The lease is renewed, for this worker and for the only start there has been.
+/// Asserts that this worker keeps running the resource beyond one lease, and that it was started only once.
 fn assert_goes_on(lab: &Lab, worker: i32) {
     lab.wait_status("a", "primary", "run");
     stays(BEYOND_LEASE, "the same worker runs it", || process::alive(worker) && lab.running("a") == 1);
     assert_eq!(lab.events().iter().filter(|event| event.call().starts_with("start ")).count(), 1);
 }
 
-/// The resource runs on `a`, whose daemon is in the background.
+/// A lab in which the resource runs on `a`, whose daemon runs in the background.
 fn in_background(plan: Plan) -> Lab {
     let lab = plan.loopback();
     ["b", "w"].iter().for_each(|node| lab.start(node));
@@ -153,7 +153,7 @@ fn a_worker_that_answers_too_late_is_dismissed() {
     let old = worker(&lab);
     lab.kill("a");
     wait_some("it waits", || door(&lab.node_dir("a")));
-    // The end of its parent would wake it.
+    // The exit of its parent would wake the frozen worker.
     wait_for("the forker is gone", || {
         lab.everything("a").into_iter().filter_map(process::title).all(|title| title != FORKER)
     });
@@ -294,7 +294,7 @@ fn among_originals_nobody_takes_over_while_a_worker_without_a_daemon_stops() {
         lab.signal("a", signal);
         lab.wait_call("a", "begun", 1);
         if signal == Signal::TERM {
-            // The second one ends the daemon at once.
+            // A second SIGTERM terminates the daemon at once.
             lab.stop("a");
         }
         lab.wait_status("b", "primary", "run");

@@ -1,4 +1,5 @@
-//! `hastmonctl check` and `dump` on a file alone: however it was saved, and what would break after the start.
+//! Tests of `hastmonctl check` and `dump` without a daemon: file encodings, and problems that would appear after
+//! startup.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
@@ -16,7 +17,7 @@ use crate::support::time::wait_for;
 const CONFIG: i32 = 78;
 const EXAMPLE: &str = include_str!("../../../../examples/hastmon.conf");
 
-/// A configuration and a script in a directory of their own; nothing listens where they say.
+/// A configuration and a script in a temporary directory. No daemon listens on the configured addresses.
 struct Files(TempDir);
 
 impl Files {
@@ -35,7 +36,7 @@ impl Files {
         fs::set_permissions(self.script(), fs::Permissions::from_mode(0o755)).unwrap();
     }
 
-    /// A configuration with these settings in front, and what stands in the sections of the nodes.
+    /// A configuration with these global settings and these contents of the node sections.
     fn config(&self, settings: &str, [a, b, w]: [&str; 3]) -> String {
         format!(
             "control {0}/ctl\n{settings}\nresource web {{\n exec {0}/web.sh\n on a {{ {a} }}\n on b {{ {b} }}\n on w {{ {w} role_on_start watchdog }}\n}}\n",
@@ -125,7 +126,7 @@ fn an_address_that_nobody_else_can_reach_is_found_before_the_start() {
         "a loopback address, where no other node can reach it",
     );
     files.finds(&files.config("listen 198.51.100.77", USUAL), CONFIG, "198.51.100.77 is no address of this host");
-    // A cluster on one host.
+    // Loopback addresses are valid for a cluster on one host.
     let inside =
         ["remote 127.0.0.2 friends 127.0.0.3", "remote 127.0.0.1 friends 127.0.0.3", "remote 127.0.0.1 127.0.0.2"];
     files.finds(&files.config("listen 127.0.0.1:18458", inside), 0, "\n0 errors");
@@ -147,7 +148,7 @@ fn an_address_that_the_others_do_not_expect_is_found_before_the_start() {
     let output = check();
     let expected = format!("from {second}, and the other nodes know it as {}", lab.ip("a"));
     assert!(output.stdout.contains(&expected), "{output:?}");
-    // By a name that stands for a loopback address on this host alone, as Debian has its own.
+    // Use a name that resolves to a loopback address only on this host, as Debian does for its own host name.
     let by_name = fs::read_to_string(lab.config()).unwrap().replace(&format!("//{}", lab.ip("a")), "//localhost");
     lab.write_config(&by_name);
     let output = check();
@@ -171,7 +172,7 @@ fn a_state_directory_that_forgets_or_cannot_be_made_is_found_before_the_start() 
     let statedir = |path: &str| files.config(&format!("statedir {path}"), USUAL);
     files.finds(&statedir(memory.path().to_str().unwrap()), 0, "is in memory (tmpfs)");
     files.finds(&statedir(memory.path().join("new").to_str().unwrap()), 0, "is in memory (tmpfs)");
-    // The daemon makes it, as at every first start.
+    // A missing directory is fine, because the daemon creates it at its first start.
     let new = files.ctl("check", statedir(files.0.path().join("new").to_str().unwrap()).as_bytes());
     assert!(
         new.code == 0 && !new.stdout.contains("warning: statedir") || new.stdout.contains("is in memory"),
@@ -266,7 +267,7 @@ fn a_secret_that_is_none_is_found_before_the_start() {
     assert!(!format!("{output:?}").contains("Lm0R") && !format!("{output:?}").contains("Wq8Z"), "{output:?}");
 }
 
-/// In a namespace of its own, with no other agents.
+/// Runs in a private mount namespace that has no other agents.
 #[test]
 fn an_agent_that_advises_more_time_than_it_gets_is_told_of() {
     let files = Files::new();

@@ -1,4 +1,4 @@
-//! What an administrator types, and what comes back: options, exit codes, messages, files that appear and go.
+//! Tests of the command line: options, exit codes, messages, and the files that the daemon creates and removes.
 
 use std::fs;
 use std::net::TcpListener;
@@ -27,7 +27,7 @@ fn hastmonctl(arguments: &[&str]) -> Output {
     run(Command::new(lab::hastmonctl()).args(arguments))
 }
 
-/// The daemon in the foreground, which is expected to end at once.
+/// Runs the daemon in the foreground, expecting it to exit at once.
 fn fails(lab: &Lab) -> Output {
     run(&mut lab.daemon_command("a", &["-F"]))
 }
@@ -165,7 +165,7 @@ fn the_daemon_goes_to_the_background_when_it_is_ready_and_leaves_the_terminal() 
     let lab = Plan::new(&["a"]).loopback();
     let output = run(&mut lab.daemon_command("a", &[]));
     assert_eq!((output.code, output.stdout.as_str()), (0, ""), "{output:?}");
-    // A machine without syslogd (a container) is told so, and nothing else is said.
+    // The only allowed output is a warning on machines without syslogd, such as containers.
     assert!(output.stderr.lines().all(|line| line.contains("system log")), "{output:?}");
     let status = lab.ctl("a", &["status"]);
     assert_eq!(status.code, 0, "not ready when its start had returned: {status:?}");
@@ -178,7 +178,7 @@ fn the_daemon_goes_to_the_background_when_it_is_ready_and_leaves_the_terminal() 
     assert!(!lab.pidfile("a").exists() && !lab.control_socket("a").exists());
 }
 
-/// As when one that has died is started again.
+/// This is the situation when a dead daemon is restarted automatically.
 #[test]
 fn errors_at_a_start_without_a_terminal_reach_the_log_of_the_system() {
     if crate::support::hosts::are_skipped() {
@@ -204,7 +204,7 @@ fn errors_at_a_start_without_a_terminal_reach_the_log_of_the_system() {
 fn errors_at_the_start_reach_the_terminal_from_the_background_too() {
     let lab = Plan::new(&["a"]).loopback();
     for arguments in [["-F"].as_slice(), &[]] {
-        // Another test's child may have a copy of the one before, between its fork and its exec.
+        // Another test's child may hold a copy of the previous listener between its fork and its exec.
         let taken = wait_some("the address is free", || TcpListener::bind(lab.listens("a")).ok());
         let output = run(&mut lab.daemon_command("a", arguments));
         assert!(output.code != 0 && output.stderr.contains(&lab.ip("a").to_string()), "{output:?}");
@@ -247,7 +247,7 @@ fn the_control_tool_says_where_it_looked_for_a_daemon() {
     }
 }
 
-/// Behind this command -n is a number.
+/// Runs `hastmonctl history`. The node is given first, because after this subcommand -n means a count.
 fn history(lab: &Lab, node: &str, arguments: &[&str]) -> Output {
     run(Command::new(lab::hastmonctl()).args(["-n", node, "history", "-c"]).arg(lab.config()).args(arguments))
 }
@@ -258,7 +258,7 @@ fn a_name_that_stands_for_nothing_is_told_with_those_that_there_are() {
     lab.start("a");
     let told = "there is no resource wep on this node; there are: web, db";
     let output = lab.ctl("a", &["status", "wep"]);
-    // The same bytes as ever for scripts.
+    // Standard output must stay unchanged for scripts.
     assert_eq!((output.code, output.stdout.as_str()), (1, "wep:\n  error: 1\n"));
     assert!(output.stderr.contains(told), "{output:?}");
     let output = lab.ctl("a", &["role", "secondary", "wep"]);

@@ -1,4 +1,5 @@
-//! hastmon as the first process of a container: it inherits what others have left, and is the only one that gets a signal.
+//! Tests of hastmon as PID 1 of a container, where it inherits orphaned processes and is the only process that receives
+//! signals.
 
 use rustix::process::Signal;
 
@@ -8,14 +9,14 @@ use crate::support::plan::Plan;
 use crate::support::process;
 use crate::support::time::{wait_for, wait_some};
 
-/// What a container engine does, as far as processes are concerned.
+/// A wrapper that creates a PID namespace, as a container engine does.
 const CONTAINER: [&str; 5] = ["unshare", "--pid", "--fork", "--kill-child", "--mount-proc"];
 const KILLED: i32 = 128 + 9;
 
 fn in_container() -> Lab {
     let lab =
         Plan::new(&["a"]).set("heartbeat_interval", "200ms").set("lease", "5").set("stop_timeout", "5").loopback();
-    // A process that ends after its parent did.
+    // Leave a process that outlives its parent.
     lab.before("a", "status", "(setsid sleep 0.1 &) >/dev/null 2>&1");
     lab.start_under("a", &CONTAINER);
     lab.role("a", "primary");
@@ -23,7 +24,7 @@ fn in_container() -> Lab {
     lab
 }
 
-/// The first process of the container, as it is seen from outside.
+/// PID 1 of the container, as seen from outside.
 fn first(lab: &Lab) -> i32 {
     wait_some("the container has a first process", || process::children(lab.pid("a")).first().copied())
 }

@@ -1,4 +1,4 @@
-//! `hastmonctl drill`, and the switchover to the node that asks for it, which brings the resource back.
+//! Tests of `hastmonctl drill`, and of the switchover to the requesting node that it uses to bring the resource back.
 
 use std::process::{Command, Stdio};
 use std::time::Duration;
@@ -18,11 +18,11 @@ fn plan() -> Plan {
     Plan::new(&["a", "b", "w"]).lease().set("lease", "5").set("stop_timeout", "5")
 }
 
-/// `a` runs the resource, and has heard that `b` is ready.
+/// Starts the lab and waits until `a` runs the resource and knows that `b` is ready.
 fn running(lab: Lab) -> Lab {
     lab.run_standard();
     lab.wait_status("b", "secondary", "stopped");
-    // What is refused changes nothing.
+    // Wait until a has all votes, because a drill would be refused before that.
     wait_for("all are in reach and b is heard", || {
         let known = lab.ctl("a", &["status", "--json"]).stdout;
         let known: Value = serde_json::from_str(&known).unwrap();
@@ -31,7 +31,7 @@ fn running(lab: Lab) -> Lab {
     lab
 }
 
-/// `-n` is the number of rounds here.
+/// Runs `hastmonctl drill`. It uses `--node`, because `-n` is the number of rounds here.
 fn drill(lab: &Lab, node: &str, arguments: &[&str]) -> Output {
     run(Command::new(hastmonctl()).args(["drill", "--node", node, "-c"]).arg(lab.config()).args(arguments))
 }
@@ -107,7 +107,7 @@ fn a_drill_on_a_node_that_is_not_primary_is_refused() {
     let output = drill(&lab, "a", &["-n", "3", "res"]);
     assert_eq!(output.code, USAGE, "{output:?}");
     assert!(output.stderr.contains("6 switchovers") && output.stderr.contains("add --yes"), "{output:?}");
-    // The history is where the configuration says.
+    // The drill reads the history from the configured state directory.
     let statedir = lab.state_dir("a").display().to_string();
     lab.write_config(&format!("statedir \"{statedir}\"\n{}", lab.standard_config()));
     let output = drill(&lab, "a", &["res"]);
@@ -141,7 +141,7 @@ fn a_start_that_fails_here_leaves_it_there_and_says_what_to_do() {
     assert!(output.stderr.contains(what_to_do), "{output:?}");
     lab.wait_status("b", "primary", "run");
     lab.as_usual("a", "start");
-    // What it says works, however often a has failed.
+    // The suggested command works, however often a has failed before.
     wait_for("a is ready", || lab.ctl("a", &["switchover", "res", "a"]).code == 0);
     lab.wait_status("a", "primary", "run");
 }
@@ -165,7 +165,7 @@ fn a_drill_that_is_interrupted_brings_the_resource_back_first() {
     let lab = plan().set("lease", "10").set("stop_timeout", "10").loopback();
     lab.before("a", "stop", "sleep 2");
     let lab = running(lab);
-    // A heartbeat later b is known to be ready.
+    // After another heartbeat, b is known to be ready.
     pause(Duration::from_secs(2));
     let mut drill = Command::new(hastmonctl());
     drill.args(["drill", "--node", "a", "-y", "-n", "5", "-c"]).arg(lab.config()).arg("res");

@@ -1,4 +1,5 @@
-//! The scripts that people copy: when they say "stopped", nothing of the service is left, whatever it has done to its processes.
+//! Tests of the example scripts. When they report "stopped", no process of the service may be left, whatever happened
+//! to its processes.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -12,7 +13,8 @@ use crate::support::process;
 use crate::support::time::{stays, wait_for};
 
 const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
-/// Its main process, and one in a session of its own, which writes on when the main one is dead.
+/// The start of the test service: it spawns a process in its own session that keeps writing after the main process has
+/// died.
 const SERVICE: &str = "#!/bin/sh\nsetsid sh -c 'while :; do echo x >>\"$0\"; sleep 0.05; done' DIR/written &\n";
 
 struct Example {
@@ -26,7 +28,7 @@ fn executable(path: &Path, text: &str) {
 }
 
 impl Example {
-    /// `text` as it stands in the sources, with the names of this test in place of some of its settings.
+    /// Installs the script `text`, replacing each line that begins as given in `settings`.
     fn new(text: &str, service: &str, settings: &[(&str, &str)]) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let here = |text: &str| text.replace("DIR", dir.path().to_str().unwrap());
@@ -61,7 +63,7 @@ impl Example {
         fs::read_to_string(self.dir.path().join("pid")).unwrap().trim().parse().unwrap()
     }
 
-    /// Starts it, does something to it, and stops it.
+    /// Starts the service, applies `harm`, stops it, and checks that nothing still runs.
     fn leaves_nothing(&self, harm: impl Fn(&Self)) {
         assert_eq!([self.call("start"), self.call("start"), self.call("status")], [0, 0, 0]);
         let before = self.written();
@@ -69,7 +71,7 @@ impl Example {
         harm(self);
         assert_eq!([self.call("stop"), self.call("stop"), self.call("status")], [0, 0, 1]);
         let after = self.written();
-        // Four times as long as it takes to write once more.
+        // Four times the service's write interval.
         stays(Duration::from_millis(200), "nothing writes", || self.written() == after);
     }
 
@@ -95,7 +97,7 @@ fn the_smallest_script_says_stopped_when_nothing_is_left() {
     let settings = [("PATH=", "PATH=DIR:/usr/sbin:/usr/bin:/sbin:/bin"), ("pidfile=", "pidfile=DIR/pid")];
     let webd = "while :; do sleep 0.1; done &\necho $! >\"$2\"\n";
     Example::new(&script, webd, &settings).is_safe();
-    // Where none are mounted; what it mounts is gone with the call.
+    // Test without mounted cgroups. The script's own mount disappears when it exits.
     let alone = format!("{}\n[ \"$ALONE\" ] || ALONE=1 exec unshare --mount \"$0\" \"$@\"", settings[0].1);
     Example::new(&script, webd, &[("PATH=", &alone), settings[1], ("groups=", "groups=")]).is_safe();
 }
@@ -118,7 +120,7 @@ fn the_example_says_stopped_when_nothing_is_left_however_it_was_ended() {
     assert_eq!(["start", "kill", "status", "kill"].map(|event| example.call(event)), [0, 0, 1, 0]);
     assert!(fs::read_to_string(example.dir.path().join("log")).unwrap().contains("begun"), "its output is kept");
     assert_eq!(example.call("role"), 0);
-    // Neither is waited for without end: what is deaf to TERM, and what has ended at once.
+    // The script must not wait forever for a service that ignores SIGTERM or that exits at once.
     Example::new(&script, &format!("trap '' TERM\n{webd}"), &settings).leaves_nothing(|_| ());
     let broken = Example::new(&script, "", &settings);
     executable(&broken.dir.path().join("webd"), "#!/bin/sh\n");

@@ -1,4 +1,4 @@
-//! Where the resource runs, and where it runs next. Each laboratory proves at its end that it never ran twice at once.
+//! Tests of failover with protocol 0. Each lab checks at its end that the resource never ran on two nodes at once.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use crate::support::plan::Plan;
 use crate::support::process;
 use crate::support::time::{now_ns, stays, wait_for};
 
-/// More than the 3 s after which a silent network or three complaints would have changed something.
+/// More than the 3 s after which silence or three complaints would have had an effect.
 const LONG_ENOUGH: Duration = Duration::from_secs(6);
 
 fn cluster() -> Lab {

@@ -1,4 +1,5 @@
-//! `hardware_watchdog`: a file stands for the device. What the hardware does is tried by packaging/watchdog.
+//! Tests of `hardware_watchdog`, with a regular file as the device. packaging/watchdog tests the behaviour of a real
+//! device.
 
 use std::fs;
 use std::io::Write as _;
@@ -15,14 +16,14 @@ use crate::support::time::{wait_for, wait_some};
 const PRIMARY: &str = "hastmon: res (primary)";
 const FEEDER: &str = "hastmon hardware watchdog";
 
-/// The resource runs on `a`, which has such a device.
+/// A lab in which the resource runs on `a`, which has a watchdog device.
 fn guarded() -> (Lab, PathBuf) {
     let (lab, device) = with_device();
     lab.run_standard();
     (lab, device)
 }
 
-/// The file of `a` names it.
+/// A lab whose configuration gives `a` a watchdog device.
 fn with_device() -> (Lab, PathBuf) {
     let lab = Plan::new(&["a", "b", "w"]).lease().loopback();
     let device = lab.dir().join("device");
@@ -50,7 +51,7 @@ fn the_hardware_is_fed_while_all_is_well_and_let_go_at_the_end() {
     wait_for("it is armed", || lab.res("a").says("hardware") == armed);
     assert_eq!(lab.res("b").says("hardware"), "");
     is_fed(&device);
-    // The next feeder goes on with it, and that of the next daemon.
+    // A replacement feeder continues feeding, and so does the feeder of the next daemon.
     let feeder = wait_some("it has a process", || lab.worker("a", FEEDER));
     process::signal(feeder, Signal::KILL);
     wait_some("there is another one", || lab.worker("a", FEEDER).filter(|pid| *pid != feeder));
@@ -70,9 +71,9 @@ fn the_hardware_is_fed_while_all_is_well_and_let_go_at_the_end() {
 #[test]
 fn a_host_that_does_not_stop_in_time_what_it_runs_is_not_fed() {
     let (lab, device) = guarded();
-    // What it is there for: nothing else ends what runs on such a host.
+    // The overlap is expected, because the fake device does not really reset the host.
     lab.may_overlap();
-    // All of it stands still but what feeds the device.
+    // Freeze the daemon and the worker, but not the feeder.
     let frozen = [lab.pid("a"), wait_some("there is a worker", || lab.worker("a", PRIMARY))];
     frozen.iter().for_each(|pid| process::signal(*pid, Signal::STOP));
     wait_for("it says so", || lab.log_text("a").contains("the hardware watchdog resets this host in "));
@@ -124,7 +125,7 @@ fn only_a_timeout_that_was_read_back_is_called_armed() {
         ("echo Timeout: 8 seconds", "watchdog armed: it resets this host when that stands still for 8s"),
     ] {
         let (lab, device) = with_device();
-        // A null device of our own, and a wdctl that only prints.
+        // Use a private null device and a fake wdctl that only prints.
         let Some(wrapper) = with_sysfs(&format!(
             "mknod /sys/class/node c 1 3; mount --bind /sys/class/node {}; printf '#!/bin/sh\\n{wdctl}\\n' > /sys/class/wdctl; \
              chmod +x /sys/class/wdctl; PATH=/sys/class:$PATH",
@@ -158,7 +159,7 @@ fn a_device_that_cannot_be_stopped_is_fed_after_hastmon_has_stopped() {
     lab.stop("a");
     is_fed(&device);
     assert!(!fed(&device).contains('V') && lab.log_text("a").contains("stays to feed it"));
-    // The feeder of the next daemon takes its place.
+    // The next daemon's feeder replaces the old one.
     start_under(&lab, &wrapper);
     wait_for("the first feeder has gone", || !lab.everything("a").contains(&first));
     is_fed(&device);

@@ -1,4 +1,4 @@
-//! The laboratory itself: a test is worth what its tools are worth.
+//! Tests of the test support itself, on which all other system tests rely.
 
 use std::collections::BTreeMap;
 use std::net::{SocketAddr, SocketAddrV4, UdpSocket};
@@ -15,7 +15,7 @@ use crate::support::time::{now_ns, stays, wait_for};
 
 const RECORDINGS: [&str; 5] = ["nokey.json", "key-MD5.json", "key-SHA1.json", "key-SHA256.json", "key-RIPEMD160.json"];
 
-/// Calls a node's exec script as a daemon would: its exit code.
+/// Runs a node's exec script as a daemon would, and returns its exit code.
 fn call(lab: &crate::support::lab::Lab, node: &str, arguments: &[&str]) -> i32 {
     let mark = lab.node_dir(node);
     run(Command::new(lab.script(node)).args(arguments).env(process::MARK, mark)).code
@@ -65,7 +65,7 @@ fn nothing_is_left_of_a_laboratory() {
     let lab = Plan::new(&["a", "b"]).loopback();
     assert_eq!(call(&lab, "a", &["start", "res"]), 0);
     let (dir, mark) = (lab.dir().to_owned(), lab.dir().display().to_string());
-    // While a process is being replaced by the program that it runs, the kernel shows no environment of it.
+    // The kernel shows no environment for a process that is in the middle of exec.
     wait_for("the service is seen", || process::marked(&mark).len() == 1);
     drop(lab);
     assert!(process::marked(&mark).is_empty());

@@ -1,4 +1,4 @@
-//! What has happened, as the history tells it: it is on disk when the daemon is dead, and nothing waits for it.
+//! Tests of the history. It stays readable after the daemon has died, and writing it never blocks the daemon.
 
 use std::fs;
 use std::path::Path;
@@ -36,7 +36,7 @@ fn a_takeover_is_told_on_all_nodes_with_its_reason_votes_hooks_and_commands() {
     lab.power_off("a");
     lab.wait_status("b", "primary", "run");
 
-    // The daemon of `a` is dead: the files speak.
+    // The daemon of `a` is dead, so the history is read from its files.
     let told = events(&lab, "a");
     let commands = of_kind(&told, "commanded");
     let role = commands.iter().find(|asked| asked["command"] == "role primary").expect("the command is told");
@@ -71,7 +71,7 @@ fn a_takeover_is_told_on_all_nodes_with_its_reason_votes_hooks_and_commands() {
 fn a_switchover_is_told_with_who_asked_and_the_lease_that_went() {
     let lab = Plan::new(&["a", "b", "w"]).lease().loopback();
     lab.run_standard();
-    // As soon as a has heard that b is ready.
+    // Retry until a knows that b is ready.
     wait_for("it is handed over", || lab.ctl("a", &["switchover", "res", "b"]).code == 0);
     waits_for(&lab, "a", "lease_released", |released| released["successor"] == "b");
     waits_for(&lab, "a", "commanded", |asked| asked["command"] == "switchover b");
@@ -96,7 +96,7 @@ fn the_history_outlives_restarts_and_a_torn_end_and_the_last_events_can_be_asked
     let size = fs::metadata(&segment).unwrap().len();
     fs::File::options().write(true).open(&segment).unwrap().set_len(size - 5).unwrap();
     lab.start("a");
-    // A thread writes it, and dies with the daemon.
+    // Wait for the write, because the writer thread dies with the daemon.
     wait_for("its start is written", || of_kind(&events(&lab, "a"), "daemon_started").len() == 3);
     lab.kill("a");
     assert_eq!(of_kind(&events(&lab, "a"), "daemon_stopped").len(), 1);
@@ -130,7 +130,7 @@ fn who_follows_the_history_sees_what_happens_also_after_a_restart() {
     follower.wait().unwrap();
 }
 
-/// A disk of 256 KiB for the state directory.
+/// A wrapper that puts the state directory on a disk of 256 KiB.
 fn on_a_small_disk(lab: &Lab, node: &str) -> Vec<String> {
     let state = lab.state_dir(node);
     fs::create_dir_all(&state).unwrap();
@@ -210,7 +210,7 @@ fn another_size_takes_effect_with_a_reload() {
     let told = events(&lab, "a");
     assert!(of_kind(&told, "role_changed").iter().all(|change| change["new"] != "secondary"));
     assert_eq!(of_kind(&told, "daemon_started").len(), 1, "what was there is left alone");
-    // What happened meanwhile has its numbers: it is seen that something is missing.
+    // Events that were not recorded still used sequence numbers, so the gap is visible.
     let gaps = told.windows(2).filter(|pair| pair[0]["seq"].as_u64().unwrap() + 1 < pair[1]["seq"].as_u64().unwrap());
     assert_eq!(gaps.count(), 1);
 }

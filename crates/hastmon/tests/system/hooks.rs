@@ -1,4 +1,4 @@
-//! The exec script: what it is called with, what it is given, how long it may take, what becomes of what it says.
+//! Tests of how the exec script is run: its arguments, environment, timeouts and output.
 
 use std::fs;
 
@@ -7,14 +7,14 @@ use crate::support::plan::Plan;
 use crate::support::process;
 use crate::support::time::{seconds, wait_for, wait_some};
 
-/// Words that the laboratory's script and the tests write between the calls.
+/// Entries that the lab's script and the tests add to the event log, besides the hook runs.
 const OURS: [&str; 6] = ["up", "down", "died", "end", "terminated", "hung"];
 
 fn read(lab: &Lab, node: &str, name: &str) -> Option<String> {
     fs::read_to_string(lab.node_dir(node).join(name)).ok().filter(|text| !text.is_empty())
 }
 
-/// A number that a script has left in a file.
+/// Waits for a number that a script writes to a file.
 fn number(lab: &Lab, node: &str, name: &str) -> i32 {
     wait_some(&format!("{name} is written"), || read(lab, node, name)?.trim().parse().ok())
 }
@@ -58,17 +58,17 @@ fn a_hook_finds_what_it_is_called_for_in_its_environment() {
 #[test]
 fn a_hook_gets_no_descriptor_no_blocked_signal_and_has_a_group_of_its_own() {
     let lab = Plan::new(&["a", "b"]).loopback();
-    // While a shell writes to a file, it keeps its own output open under another number.
+    // Write the file first, because a shell keeps its own output open under another number during a redirection.
     let says_who = "echo $$ >$dir/hook.new; mv $dir/hook.new $dir/hook";
     lab.before("a", "start", &format!("{says_who}; while [ ! -e $dir/seen ]; do sleep 0.1; done"));
     lab.start_all();
     lab.role("b", "secondary");
     lab.role("a", "primary");
     let hook = number(&lab, "a", "hook");
-    // The shell itself has its script open, and what it reads from it.
+    // The shell itself has its script and the files that it sources open.
     let here = lab.node_dir("a").display().to_string();
     let descriptors = process::descriptors(hook);
-    // What the whole test run has inherited, its daemons have, and their hooks.
+    // Daemons and hooks also have the descriptors that the test process inherited.
     let inherited = process::descriptors(i32::try_from(std::process::id()).unwrap());
     for (number, target) in &descriptors {
         let is_known = match *number {
@@ -110,7 +110,7 @@ fn hooks_of_a_resource_run_one_at_a_time_and_each_is_ended_before_the_next() {
 #[test]
 fn a_start_that_hangs_is_ended_with_its_whole_group_and_tried_again() {
     let lab = Plan::new(&["a", "b"]).in_resource("start_timeout 1").loopback();
-    // TERM does not impress it, and it has a child that must not stay.
+    // The hook ignores SIGTERM and has a child that must be killed with it.
     let hang = "trap 'log terminated' TERM; (trap '' TERM; sleep 1000) & echo $! >$dir/child; echo $$ >$dir/parent; \
                 while :; do sleep 0.2; done";
     lab.before("a", "start", hang);
@@ -219,7 +219,7 @@ fn a_primary_whose_starts_fail_gives_up_and_holds_off() {
     assert_eq!(lab.count("a", "start res"), 2);
     lab.wait_status("a", "secondary", "stopped");
     lab.wait_call("a", "role res primary secondary", 1);
-    // It is the preferred node, but it has just shown that it cannot.
+    // a is the preferred node, but must not take over again just after its starts have failed.
     let calls = lab.count("a", "status res");
     lab.wait_call("a", "status res", calls + 5);
     assert_eq!((lab.res("a").role.as_str(), lab.res("b").role.as_str()), ("secondary", "primary"));

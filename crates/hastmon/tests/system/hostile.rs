@@ -1,4 +1,5 @@
-//! A daemon among people who mean it no good: strangers, peers that are silent, slow or flood it, and readers of secrets.
+//! Tests of a daemon under attack: unknown clients, peers that are silent, slow or flooding, and attempts to read
+//! secrets.
 
 mod callers;
 mod control;
@@ -17,16 +18,17 @@ use rustix::net::{AddressFamily, SocketFlags, SocketType, bind, connect, socket_
 use crate::support::lab::Lab;
 use crate::support::time::{now_ns, wait_for};
 
-/// Connections of one address at once, with one resource.
+/// The connection limit per address, with one resource.
 const PER_ADDRESS: usize = 32 + 4;
-/// Connections of all addresses at once, with one resource.
+/// The total connection limit, with one resource.
 const OF_ALL: usize = 256 + 16;
-/// How long a caller has for its first message.
+/// The time that a client has to send its first message.
 const TALK_TIME: Duration = Duration::from_secs(5);
-/// Long enough for a busy machine to close a connection "at once", and shorter than anything that is waited for.
+/// The limit for "at once": long enough for a busy machine to close a connection, and shorter than the daemon's
+/// timeouts.
 const AT_ONCE: Duration = Duration::from_secs(4);
 
-/// A connection from one address of this host to another's port.
+/// Connects from the given local address.
 fn knock(from: Ipv4Addr, to: SocketAddrV4) -> TcpStream {
     try_knock(from, to).unwrap()
 }
@@ -38,7 +40,7 @@ fn try_knock(from: Ipv4Addr, to: SocketAddrV4) -> std::io::Result<TcpStream> {
     Ok(TcpStream::from(socket))
 }
 
-/// Whether the other side closes the connection within some time, whatever it says before.
+/// Whether the other side closes the connection within `span`. Any data that it sends is ignored.
 fn closes_within(mut stream: &TcpStream, span: Duration) -> bool {
     let end = now_ns() + u64::try_from(span.as_nanos()).unwrap();
     loop {
@@ -48,21 +50,21 @@ fn closes_within(mut stream: &TcpStream, span: Duration) -> bool {
             Ok(0) => return true,
             Ok(_) => {}
             Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) => return false,
-            // A read with a time limit is not begun again by itself after the machine (or somebody) has stopped this process for a while.
+            // A read with a timeout is not restarted automatically after this process was suspended.
             Err(error) if error.kind() == ErrorKind::Interrupted => {}
             Err(_) => return true,
         }
     }
 }
 
-/// An address of the laboratory that no node has.
+/// An address in the lab's network with this last octet.
 fn address(lab: &Lab, last: u8) -> Ipv4Addr {
     let [first, second, third, _] = lab.ip("a").octets();
     Ipv4Addr::new(first, second, third, last)
 }
 
-/// Everything that the script was told, but for what is told again and again. It stays the same as long as nothing happens to a cluster: no
-/// lost connection, no change of a role, no start and no stop.
+/// The lab's event log without the periodic `status` and `complain` hooks. It stays the same as long as no connection
+/// is lost, no role changes, and nothing starts or stops.
 fn history(lab: &Lab) -> Vec<String> {
     let events = lab.events().into_iter();
     events
@@ -71,7 +73,7 @@ fn history(lab: &Lab) -> Vec<String> {
         .collect()
 }
 
-/// Panics when anything has happened to the cluster since `before`.
+/// Panics if anything has happened to the cluster since `before`.
 #[track_caller]
 fn assert_undisturbed(lab: &Lab, before: &[String]) {
     let now = history(lab);
@@ -89,7 +91,7 @@ fn wait_line(lab: &Lab, node: &str, text: &str) {
     wait_for(&format!("{node} logs {text:?}"), || !lines(lab, node, text).is_empty());
 }
 
-/// Proportional share of memory of a process, in KiB.
+/// The proportional set size (PSS) of a process, in KiB.
 fn pss_kib(pid: i32) -> u64 {
     let text = std::fs::read_to_string(format!("/proc/{pid}/smaps_rollup")).unwrap();
     let line = text.lines().find_map(|line| line.strip_prefix("Pss:")).unwrap();

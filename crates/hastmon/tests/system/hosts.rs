@@ -1,5 +1,5 @@
-//! Whole hosts, as network namespaces: power that fails, links that are cut, machines that freeze.
-//! They need root, and fail without it unless HASTMON_SKIP_NETNS=1 says that they are to be left out.
+//! Tests of protocol 0 on whole hosts (network namespaces) that lose power, lose links or freeze. They need root, and
+//! fail without it unless HASTMON_SKIP_NETNS=1 skips them.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use crate::support::plan::Plan;
 use crate::support::process;
 use crate::support::time::{now_ns, stays, wait_for};
 
-/// More than the 3 s after which a silent network or three complaints would have changed something.
+/// More than the 3 s after which silence or three complaints would have had an effect.
 const LONG_ENOUGH: Duration = Duration::from_secs(6);
 
 fn cluster() -> Option<Lab> {

@@ -1,5 +1,5 @@
-//! One test for each known fault of the original: it fails on a daemon that has the fault.
-//! 2 and 3 (hostile input), 4 (quorum) belong to later work; 12 is in `originals`.
+//! One regression test for each known fault of hastmon 0.3. Each test fails on a daemon that has the fault. Faults 2
+//! and 3 (hostile input) and 4 (quorum) are not tested here, and fault 12 is tested in `legacy.rs`.
 
 use std::collections::BTreeMap;
 use std::net::{SocketAddrV4, TcpStream};
@@ -65,7 +65,7 @@ fn fault_7_an_idle_daemon_burns_a_fifth_of_a_core() {
         let (start, before) = (now_ns(), used(node));
         pause(Duration::from_secs(5));
         let share = used(node).saturating_sub(before).as_secs_f64() / seconds(now_ns() - start);
-        // The original: 20 %. Ours: under 0.1 %; the bound leaves room for a build without optimisation.
+        // Version 0.3 uses 20 %, and this version under 0.1 %. The bound leaves room for an unoptimized build.
         assert!(share < 0.02, "{node} uses {:.1} % of a core", share * 100.0);
     }
 }
@@ -92,7 +92,8 @@ fn fault_9_at_shutdown_nobody_runs_the_stop_hook() {
     assert_eq!((lab.count("a", "stop res"), lab.count("a", "down res"), lab.running("a")), (1, 1, 0));
 }
 
-/// Takes no connection on an address and refuses none: its queue is full, and the kernel drops whoever knocks.
+/// Makes a node's address neither accept nor refuse connections: the listen queue is full, so the kernel drops new
+/// attempts.
 fn black_hole(lab: &Lab, node: &str) -> Vec<TcpStream> {
     let socket = || socket_with(AddressFamily::INET, SocketType::STREAM, SocketFlags::CLOEXEC, None).unwrap();
     let hole = socket();
@@ -119,7 +120,7 @@ fn fault_10_a_connect_waits_five_seconds_whatever_the_timeout() {
     }
     lab.role("w", "watchdog");
     lab.role("a", "primary");
-    // When each attempt to connect to b was seen first, and last.
+    // When each attempt to connect to b was first and last seen.
     let mut seen: BTreeMap<SocketAddrV4, (u64, u64)> = BTreeMap::new();
     wait_for("a and w have tried three times each", || {
         let now = now_ns();
@@ -143,7 +144,7 @@ fn fault_11_a_frozen_primary_is_never_noticed() {
     let lab = Plan::new(&["a", "b", "w"]).loopback();
     lab.run_standard();
     lab.freeze("a");
-    // Its kernel still takes connections: only time tells.
+    // The frozen node's kernel still accepts connections, so only a timeout can detect the fault.
     assert!(Wire::connect(lab.ip("w"), lab.listens("a")).is_ok());
     lab.wait_status("b", "primary", "run");
     assert_eq!(lab.running("b"), 1);

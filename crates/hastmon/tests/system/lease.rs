@@ -1,7 +1,8 @@
-//! The lease, with real processes: at most one node runs the resource, whatever fails. Each laboratory proves at its end that it never
-//! ran twice at once; tests that ask for more say so.
+//! Tests of the lease with real processes: at most one node runs the resource, whatever fails. Each lab checks at its
+//! end that there was no overlap; some tests check more.
 //!
-//! No test fails because a busy machine is slow: bounds from below are the rule's own, bounds from above are those of patience.
+//! A slow machine must not fail these tests. Lower time bounds come from the protocol, and the only upper bound is the
+//! general wait timeout.
 
 mod busy;
 mod cuts;
@@ -24,7 +25,7 @@ use crate::support::lab::Lab;
 use crate::support::plan::Plan;
 use crate::support::time::wait_for;
 
-/// With a lease and a budget for `stop` that a machine keeps on which many tests run at once: what is late by more is rightly given up.
+/// A plan with a lease and a stop budget that are long enough for a machine running many tests at once.
 fn plan(nodes: &[&str]) -> Plan {
     Plan::new(nodes).lease().set("lease", "5").set("stop_timeout", "5")
 }
@@ -35,7 +36,7 @@ fn cluster() -> Lab {
     lab
 }
 
-/// Waits for a line of a node's log that has all these parts.
+/// Waits for a line in a node's log that contains all these parts.
 #[track_caller]
 fn wait_line(lab: &Lab, node: &str, parts: &[&str]) {
     wait_for(&format!("{node} logs {parts:?}"), || {
@@ -43,13 +44,13 @@ fn wait_line(lab: &Lab, node: &str, parts: &[&str]) {
     });
 }
 
-/// Waits until a line of a node's `status` has a part.
+/// Waits until the line `name` of a node's `status` contains `part`.
 #[track_caller]
 fn wait_says(lab: &Lab, node: &str, name: &str, part: &str) {
     wait_for(&format!("{node} says {part:?} of {name}"), || lab.res(node).says(name).contains(part));
 }
 
-/// The epoch as a node's `status` has it.
+/// The epoch shown by a node's `status`.
 fn epoch(lab: &Lab, node: &str) -> u64 {
     lab.res(node).says("epoch").parse().unwrap_or_else(|_| panic!("{node} has no epoch: {:?}", lab.res(node)))
 }

@@ -1,4 +1,5 @@
-//! A cluster from `node` lines: it starts by itself, goes on without any one of its hosts, and is one with nodes whose file has the old form.
+//! Tests of a cluster configured with `node` lines. It starts by itself, survives the loss of any one host, and works
+//! with nodes that use the old configuration format.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
@@ -12,7 +13,7 @@ use crate::support::time::{wait_for, wait_some};
 
 const NODES: [&str; 3] = ["a", "b", "w"];
 
-/// Ten lines, and what hosts need that are one machine: sockets and scripts of their own.
+/// A short configuration, plus the separate sockets and scripts that nodes on one machine need.
 fn lines(lab: &Lab, nodes: &[&str]) -> String {
     let mut text = "secret \"of the laboratory alone\"\nlease 5s\nstop_timeout 5s\n".to_owned();
     for node in nodes {
@@ -69,7 +70,7 @@ fn the_loss_of_any_host_costs_no_more_than_a_takeover() {
     lab.wait_runs(other);
 }
 
-/// What `check` says that concerns other nodes.
+/// The lines in which `check` reports that another node has a different configuration.
 fn foreign(lab: &Lab, node: &str) -> Vec<String> {
     let text = lab.ctl(node, &["check"]).stdout;
     text.lines().filter(|line| line.contains("runs another file")).map(str::to_owned).collect()

@@ -1,5 +1,5 @@
-//! A machine that has run out of something, or whose clock is set: the daemon stays up, says what is missing, leaves the service alone, and
-//! recovers when it is there again.
+//! Tests of a machine that runs out of descriptors, processes, memory or disk space, or whose clock is set. The daemon
+//! must stay up, report the problem, leave the service alone and recover afterwards.
 
 use std::fs;
 use std::os::unix::fs::{PermissionsExt, chown};
@@ -17,13 +17,13 @@ use crate::support::time::{wait_for, wait_some};
 
 const PRIMARY: &str = "hastmon: res (primary)";
 
-/// Two nodes that beat five times a second, and nobody who complains.
+/// Two nodes with five heartbeats per second and no witness.
 fn pair() -> Plan {
     Plan::new(&["a", "b"]).set("heartbeat_interval", "200ms").set("complaint_count", "100")
 }
 
-/// With a watchdog that has enough after four complaints. The nodes beat once a second: none of them may be taken for dead because the
-/// machine is busy.
+/// Three nodes, with a takeover after four complaints. The heartbeat is one second, so that a busy machine is not
+/// mistaken for a dead one.
 fn trio() -> Plan {
     Plan::new(&["a", "b", "w"]).set("timeout", "1")
 }
@@ -36,7 +36,7 @@ fn logged(lab: &Lab, node: &str, text: &str) {
     wait_for(&format!("'{text}' is logged"), || lab.log_text(node).contains(text));
 }
 
-/// Waits until the watchdog has complained more often than it takes for a takeover.
+/// Waits until the witness has complained often enough for a takeover, and checks that none happens.
 fn complains_in_vain(lab: &Lab) {
     wait_for("the watchdog complains", || lab.res("w").complaints > 4);
     logged(lab, "b", "a takeover needs more than 3; staying secondary: a primary is connected");
@@ -47,7 +47,7 @@ fn times_logged(lab: &Lab, node: &str, text: &str) -> usize {
     lab.log_text(node).matches(text).count()
 }
 
-/// Takes a resource of the machine from a running process; what it has already is not touched.
+/// Lowers a resource limit of a running process. What the process already has is not affected.
 fn limit(pid: i32, resource: Resource, to: u64) {
     let limit = Rlimit { current: Some(to), maximum: getrlimit(resource).maximum };
     prlimit(Pid::from_raw(pid), resource, limit).unwrap();
@@ -61,7 +61,7 @@ fn worker(lab: &Lab) -> i32 {
     wait_some("there is a worker", || lab.worker("a", PRIMARY))
 }
 
-/// The resource has run all the time: started once, and never stopped.
+/// Asserts that the resource was started once and never stopped.
 fn assert_undisturbed(lab: &Lab, service: &[(String, i32)]) {
     assert_eq!(lab.services("a"), service);
     assert_eq!((lab.count("a", "start res"), lab.count("a", "stop res")), (1, 0));
@@ -70,7 +70,7 @@ fn assert_undisturbed(lab: &Lab, service: &[(String, i32)]) {
 
 // Descriptors
 
-/// Below every descriptor that a process can get.
+/// A limit below every descriptor number that a process could newly get.
 const NO_DESCRIPTOR: u64 = 3;
 
 #[test]
@@ -80,9 +80,9 @@ fn a_main_daemon_without_descriptors_keeps_its_service_and_takes_callers_again()
     let service = lab.services("a");
     limit(lab.pid("a"), Resource::Nofile, NO_DESCRIPTOR);
     logged(&lab, "a", "[WARNING] cannot accept connections on the network: Too many open files (os error 24)");
-    // The watchdog gets no answer; the secondary hears the primary's worker all the time.
+    // The witness gets no reply, but the secondary stays connected to the primary.
     complains_in_vain(&lab);
-    // Asked to read its configuration meanwhile, it cannot, and stays as it is.
+    // A reload fails in this state, and the configuration stays unchanged.
     lab.signal("a", Signal::HUP);
     logged(&lab, "a", "[ERROR] the configuration stays as it was: Cannot read the configuration");
     no_limit(lab.pid("a"), Resource::Nofile);
@@ -131,13 +131,13 @@ fn a_worker_without_descriptors_leaves_its_resource_alone_and_goes_on_when_it_ca
 
 // Processes
 
-/// A user whom nobody is, so that the processes of this test are all that it has; root may have as many as it likes.
+/// An unused user id, so that only this test's processes count against its limit. Root has no such limit.
 fn nobody() -> u32 {
     1_000_000_000 + std::process::id()
 }
 
-/// Gives a node's files to that user, with a program that it may run, and starts its daemon as that user. Names are looked up in
-/// /etc/hosts alone.
+/// Starts a node's daemon as the unused user, after giving that user the node's files and a copy of the program. Names
+/// are resolved only through /etc/hosts.
 fn start_as_nobody(lab: &Lab, node: &str) {
     let user = nobody();
     let program = lab.node_dir(node).join("hastmon");
@@ -160,8 +160,8 @@ fn start_as_nobody(lab: &Lab, node: &str) {
     );
 }
 
-/// How many processes that user may have, as far as one of its processes can tell. It is set by the user, as some containers do not let
-/// their root do so for others.
+/// Sets the process limit of one of that user's processes. It runs as that user, because some containers do not let
+/// root set limits for others.
 fn limit_processes(pid: i32, to: &str) {
     let user = nobody().to_string();
     let prlimit = ["prlimit", "--pid", &pid.to_string(), &format!("--nproc={to}:")].map(str::to_owned);
@@ -183,7 +183,7 @@ fn a_worker_and_its_daemon_that_may_start_no_process_go_on_when_they_may() {
         return;
     }
     let lab = pair().set("attempts", "2").loopback();
-    // Each time that the daemon tries to connect, this name is looked up: in a thread, which counts as a process.
+    // The daemon resolves this name at each connection attempt, in a thread that counts against the process limit.
     let text = lab.standard_config();
     lab.write_config(&text.replacen("\t\tremote ", "\t\tremote nowhere.invalid ", 1));
     start_as_nobody(&lab, "a");
@@ -229,11 +229,11 @@ fn a_worker_and_its_daemon_that_may_start_no_process_go_on_when_they_may() {
 
 // Memory
 
-/// Has the daemon and its workers take a little memory in advance, so that the first that they want of the system is for another process.
-/// (A process that gets none for itself ends, as every program in Rust does.)
+/// Makes the daemon and its workers allocate some memory in advance, so that their first request to the system is for a
+/// new process. A Rust process aborts if its own allocation fails.
 const SOME_IN_ADVANCE: [&str; 2] = ["env", "MALLOC_TOP_PAD_=8388608"];
 
-/// Lets a process have no further memory from the system, not even when it gives some back: what it has, it has.
+/// Prevents a process from getting more memory from the system, even after it has freed some.
 fn limit_memory(pid: i32) {
     let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
     let line = status.lines().find_map(|line| line.strip_prefix("VmSize:")).unwrap();
@@ -262,7 +262,7 @@ fn no_memory_for_another_process_costs_the_service_nothing() {
     assert_undisturbed(&lab, &service);
 
     limit_memory(daemon);
-    // What would start the next worker must be started first.
+    // Kill the fork server too, so that the daemon itself must start a process.
     process::signal(lab.worker("a", FORKER).unwrap(), Signal::KILL);
     process::signal(old, Signal::KILL);
     logged(&lab, "a", "cannot start a worker process, trying again: Cannot allocate memory (os error 12)");
@@ -274,7 +274,8 @@ fn no_memory_for_another_process_costs_the_service_nothing() {
 
 // Disks
 
-/// A disk of 64 KiB, seen by a node's daemon alone, and what is done on it before that starts. It holds the pidfile and what lies beside it.
+/// A wrapper that mounts a 64 KiB disk visible only to the daemon, and runs `before` on it. The disk holds the pidfile
+/// and the files beside it.
 fn on_a_small_disk(lab: &Lab, before: &str) -> Vec<String> {
     let disk = lab.node_dir("a").join("disk");
     fs::create_dir_all(&disk).unwrap();
@@ -289,13 +290,13 @@ fn start_on(lab: &Lab, wrapper: &[String]) {
     lab.start_under("a", &wrapper.iter().map(String::as_str).collect::<Vec<_>>());
 }
 
-/// The disk of a running daemon, as it is seen from here.
+/// The path of a running daemon's private disk, as seen from the test.
 fn disk(lab: &Lab) -> PathBuf {
     let inside = lab.node_dir("a").join("disk");
     Path::new(&format!("/proc/{}/root", lab.pid("a"))).join(inside.strip_prefix("/").unwrap())
 }
 
-/// Fills it to the last byte.
+/// Fills the disk completely.
 fn fill(disk: &Path) {
     let error = fs::write(disk.join("filler"), vec![0; 1 << 20]).unwrap_err();
     assert_eq!(error.kind(), std::io::ErrorKind::StorageFull);
@@ -311,7 +312,7 @@ fn a_full_disk_under_the_log_stops_nothing_and_the_lines_that_were_lost_are_coun
     let log = || fs::read_to_string(disk(&lab).join("log")).unwrap();
     wait_for("it logs there", || log().contains("started on node a"));
     fill(&disk(&lab));
-    // Each change of role is a few lines: a few of them still fit into the last block.
+    // Each role change logs a few lines, and some of them still fit into the last block.
     for _ in 0..20 {
         lab.role("a", "secondary");
         lab.role("a", "primary");
@@ -341,7 +342,7 @@ fn a_log_that_takes_nothing_at_all_stops_nothing() {
 #[test]
 fn a_log_whose_reader_has_gone_stops_nothing() {
     let lab = alone().loopback();
-    // `true` ends at once, and nobody has the other end of the pipe any more.
+    // `true` exits at once, which closes the reading end of the pipe.
     lab.start_under(
         "a",
         &[
@@ -408,7 +409,7 @@ fn a_file_system_that_is_read_only_is_an_error_at_the_start_and_none_later() {
     lab.role("a", "primary");
     lab.wait_status("a", "primary", "run");
     let (service, old) = (lab.services("a"), worker(&lab));
-    // As after an error of the disk: nothing can be opened for writing any more, and what is open stays so.
+    // As after a disk error, no file can be opened for writing, but open files stay usable.
     let inside = |command: &str| {
         let text = command.replace("DISK", &lab.node_dir("a").join("disk").display().to_string());
         let pid = lab.pid("a").to_string();
@@ -437,7 +438,7 @@ fn a_file_system_that_is_read_only_is_an_error_at_the_start_and_none_later() {
 
 const YEAR_S: i64 = 365 * 24 * 3600;
 
-/// Builds what moves the time of day of a process. The linker of the tests can do that, too.
+/// Builds the preload library that shifts a process's time of day. It uses the C compiler that also links the tests.
 fn build_clock(lab: &Lab) -> String {
     let library = lab.dir().join("clock.so").display().to_string();
     let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/system/clock.c");
@@ -452,7 +453,7 @@ fn set_clock(lab: &Lab, node: &str, seconds: i64) {
     fs::rename(path.with_extension("new"), path).unwrap();
 }
 
-/// Starts all daemons with clocks of their own, and brings them into their standard roles.
+/// Starts all daemons with separately adjustable clocks and sets their standard roles.
 fn run_with_clocks(lab: &Lab) {
     let library = format!("LD_PRELOAD={}", build_clock(lab));
     for node in lab.nodes() {
@@ -478,7 +479,7 @@ fn nothing_but_signatures_depends_on_the_time_of_day() {
         }
     }
     assert_eq!((lab.res("w").state.as_deref(), lab.res("w").complaints), (Some("run"), complaints));
-    // Limits of time hold as well.
+    // Timeouts are not affected either.
     lab.before("a", "status", "log hung; sleep 1000");
     lab.wait_call("a", "hung", 1);
     set_clock(&lab, "a", -YEAR_S);
@@ -490,7 +491,8 @@ fn nothing_but_signatures_depends_on_the_time_of_day() {
     assert!(!lab.log_text("w")[before..].contains("no connection"), "{}", lab.log_text("w"));
 }
 
-/// After a status without an answer, `start` is called, which finds that it runs.
+/// Like `assert_undisturbed`, but allows the extra `start` that follows a `status` timeout and finds the resource
+/// running.
 fn assert_undisturbed_but_started_again(lab: &Lab, service: &[(String, i32)]) {
     assert_eq!(lab.services("a"), service);
     assert_eq!((lab.count("a", "up res"), lab.count("a", "stop res")), (1, 0));
@@ -513,7 +515,8 @@ fn with_a_key_a_clock_that_is_set_is_named_as_the_cause_and_a_connection_that_is
     assert_undisturbed(&lab, &service);
     assert!(!lab.log_text("b").contains("lost"), "{}", lab.log_text("b"));
 
-    // Who comes anew needs the time: the worker of a killed one cannot connect until it is right.
+    // A new connection needs the correct time, so after the worker is killed the node cannot connect until the clock is
+    // fixed.
     set_clock(&lab, "a", YEAR_S);
     process::signal(worker(&lab), Signal::KILL);
     logged(&lab, "a", "s in the future, 10 s are allowed: set the clocks of both nodes.");
@@ -538,7 +541,7 @@ fn what_could_not_be_stopped_is_noted_though_the_note_had_made_room_on_a_full_di
     }
     let lab = runs_on_a_small_disk();
     fill(&disk(&lab));
-    // The disk is there for as long as something of it is open.
+    // Keep the disk open, because it exists only as long as something refers to it.
     let disk = fs::File::open(disk(&lab)).unwrap();
     lab.may_overlap();
     lab.before("a", "stop", "exit 1");

@@ -1,5 +1,5 @@
-//! Tests of whole daemons: real processes, real sockets, a real resource. One program, so that they run side by side:
-//! most of them wait most of the time. `cargo test -p hastmon --test system hooks::` runs one theme.
+//! System tests with real daemons, sockets and a real resource. They form one program so that they run in parallel,
+//! because most of them spend their time waiting. `cargo test -p hastmon --test system hooks::` runs one module.
 
 #[cfg(test)]
 #[path = "../support/mod.rs"]

@@ -1,4 +1,4 @@
-//! `metrics`: what a collector reads, and that the examples ask for nothing else.
+//! Tests of the `metrics` endpoint, and that the monitoring examples use only metrics that exist.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -13,12 +13,12 @@ use crate::support::lab::Lab;
 use crate::support::plan::Plan;
 use crate::support::time::{PATIENCE, wait_for, wait_some_within};
 
-/// When set, promtool must be there.
+/// If this variable is set, a missing promtool fails the test.
 const REQUIRED: &str = "HASTMON_TEST_PROMTOOL";
 
 const PORT: u16 = 9458;
 
-/// A laboratory in which every node has metrics on its own address.
+/// A lab in which every node serves metrics on its own address.
 fn with_metrics(plan: Plan) -> Lab {
     let lab = plan.loopback();
     let mut text = lab.standard_config();
@@ -33,7 +33,7 @@ fn with_metrics(plan: Plan) -> Lab {
     lab
 }
 
-/// Head and body of the answer.
+/// Sends an HTTP request and returns the head and body of the response.
 fn ask(lab: &Lab, node: &str, request: &str) -> (String, String) {
     let mut stream = TcpStream::connect(SocketAddrV4::new(lab.ip(node), PORT)).unwrap();
     stream.set_read_timeout(Some(PATIENCE)).unwrap();
@@ -50,7 +50,7 @@ fn scrape(lab: &Lab, node: &str) -> String {
     body
 }
 
-/// The value of a sample; `None`: there is no such sample.
+/// The value of a sample; `None` if there is no such sample.
 fn value(text: &str, sample: &str) -> Option<f64> {
     text.lines().find_map(|line| line.strip_prefix(sample)?.strip_prefix(' ')?.parse().ok())
 }
@@ -95,7 +95,7 @@ fn the_numbers_are_those_of_status_and_follow_what_happens() {
 fn an_unspecified_address_of_ipv6_is_for_ipv4_as_well_whatever_the_system_prefers() {
     let Some(lab) = Plan::new(&["a"]).hosts() else { return };
     lab.write_config(&format!("metrics tcp6://[::]:{PORT}\n{}", lab.standard_config()));
-    // As on FreeBSD.
+    // Make IPv6 sockets IPv6-only by default, as on FreeBSD.
     let prefer = "echo 1 >/proc/sys/net/ipv6/bindv6only";
     assert_eq!(run(lab.hosts().command("a", "sh").args(["-c", prefer])).code, 0);
     lab.start("a");
@@ -112,10 +112,10 @@ fn strangers_are_counted_and_a_flood_of_collectors_harms_nobody() {
         drop(TcpStream::connect(lab.listens("a")).unwrap());
     }
     let refused = "hastmon_refused_callers_total{reason=\"stranger\"}";
-    // Those that are like the first are told, and counted, after a minute.
+    // Repeated refusals are logged and counted only after a minute.
     let all = || (value(&scrape(&lab, "a"), refused) == Some(50.0)).then_some(());
     wait_some_within(Duration::from_secs(180), "all are counted", all);
-    // More than are heard at once, and none of them asks.
+    // Open more idle connections than the endpoint serves at once.
     let address = SocketAddrV4::new(lab.ip("a"), PORT);
     let idle: Vec<_> = (0..20).map(|_| TcpStream::connect(address).unwrap()).collect();
     assert_eq!(lab.res("a").role, "primary");
@@ -160,14 +160,14 @@ fn the_address_comes_and_goes_with_a_reload_and_one_that_cannot_be_had_stops_not
     assert_eq!((lab.count("a", "start res"), lab.count("a", "stop res")), (1, 0));
 }
 
-/// The words of ours in a text.
+/// The hastmon metric names that occur in a text.
 fn metrics_in(text: &str) -> BTreeSet<String> {
     let is_part = |c: char| c.is_ascii_alphanumeric() || c == '_';
     let words = text.split(|c: char| !is_part(c)).filter(|word| word.starts_with("hastmon_"));
     words.map(str::to_owned).collect()
 }
 
-/// What stands in quotes after a label, in rules and in JSON, as the alternatives that it may have.
+/// The quoted values of a label in alert rules or JSON, with regex alternatives split up.
 fn values_of(text: &str, label: &str) -> BTreeSet<String> {
     let text = text.replace("\\\"", "\"");
     let places = ["=\"", "=~\""].map(|how| format!("{label}{how}"));
@@ -204,7 +204,7 @@ fn every_metric_and_every_label_of_the_examples_exists_in_a_scrape() {
     }
 }
 
-/// What promtool says; `None`: it is not there, and need not be.
+/// Runs promtool and returns its exit code and output; `None` if it is not installed and not required.
 fn promtool(arguments: &[&str], input: Option<&str>) -> Option<(i32, String)> {
     if Command::new("promtool").arg("--version").stdout(Stdio::null()).stderr(Stdio::null()).status().is_err() {
         assert!(std::env::var_os(REQUIRED).is_none(), "promtool is required and not there (Debian: prometheus)");
@@ -215,7 +215,7 @@ fn promtool(arguments: &[&str], input: Option<&str>) -> Option<(i32, String)> {
     command.args(["-c", "exec promtool \"$@\" <\"$0\""]);
     let file = tempfile::NamedTempFile::new().unwrap();
     fs::write(file.path(), input.unwrap_or_default()).unwrap();
-    // `run` gives its commands nothing to read.
+    // The input comes from a file, because `run` provides no standard input.
     let output = run(command.arg(file.path()).args(arguments));
     Some((output.code, output.stdout + &output.stderr))
 }

@@ -1,5 +1,5 @@
-//! Nodes that are given by name: a name service that is dead, or a version of IP that a firewall swallows, costs no failover.
-//! They need root, and fail without it unless HASTMON_SKIP_NETNS=1 says that they are to be left out.
+//! Tests of nodes configured by host name. Neither a dead DNS server nor a firewall that drops one IP version may cause
+//! a failover. These tests need root, and fail without it unless HASTMON_SKIP_NETNS=1 skips them.
 
 use std::time::Duration;
 
@@ -10,10 +10,10 @@ use crate::support::plan::Plan;
 use crate::support::time::{stays, wait_for};
 
 const NODES: [&str; 3] = ["a", "b", "w"];
-/// Longer than a lease here, and than a worker would wait for a name.
+/// Longer than the lease in these tests, and than the wait for a name lookup.
 const LONG_ENOUGH: Duration = Duration::from_secs(8);
 
-/// All nodes by their names alone.
+/// Writes a configuration that refers to all nodes only by host name.
 fn write_config(lab: &Lab) {
     let mut text =
         "secret \"of the laboratory alone\"\nheartbeat_interval 1\ntimeout 2\nlease 3\nstop_timeout 3\n".to_owned();
@@ -34,7 +34,7 @@ fn names(lab: &Lab) -> String {
     NODES.map(|node| format!("{} {node}.test\n", lab.ip(node))).concat()
 }
 
-/// Who runs the resource, and who could, when all are connected.
+/// Waits until all nodes are connected. Returns the primary and the standby.
 fn wait_well(lab: &Lab) -> (&'static str, &'static str) {
     let mut runs = ("", "");
     wait_for("it runs, and the other node could take over", || {
@@ -93,7 +93,7 @@ fn a_name_service_that_does_not_answer_is_told_as_such_and_not_as_a_firewall() {
     lab.start("a");
     wait_for("it is told", || lab.log_text("a").contains("the name b.test cannot be looked up: "));
     assert!(!lab.log_text("a").contains("firewall"), "{}", lab.log_text("a"));
-    // A damaged record is no error, and what the name service says counts as soon as it does.
+    // A damaged name cache is not an error, and a DNS result is used as soon as there is one.
     assert_eq!(lab.stop("a"), 0);
     std::fs::write(lab.state_dir("a").join("names"), "hastmon names 1\nb.test 192.0.2.1\n").unwrap();
     lab.write_names(&names(&lab), "");
@@ -112,7 +112,7 @@ fn nodes_with_both_versions_of_ip_are_connected_while_a_firewall_swallows_one() 
             assert_eq!(output.code, 0, "ip -6 {arguments}: {}", output.stderr);
         };
         ip(&format!("addr add fd77::{number}/64 dev eth0 nodad"));
-        // Sent to a card that nobody has.
+        // Send IPv6 packets to a hardware address that no host has.
         for other in (1..=3).filter(|other| *other != number) {
             ip(&format!("neigh add fd77::{other} lladdr 02:00:00:00:77:77 nud permanent dev eth0"));
         }
@@ -175,7 +175,7 @@ fn lose_old_addresses(resources: usize, are_awake: bool) {
             NODES.into_iter().filter(|other| *other != node).all(|other| text.contains(&format!(" {}\n", new(other))))
         });
     }
-    // Until the workers rest.
+    // Wait until the resources are steady.
     stays(LONG_ENOUGH, "all run on", all_run);
     if are_awake {
         for command in ["pause", "resume"] {

@@ -1,4 +1,5 @@
-//! Two networks between the nodes: while one of them works, the loss of the other costs nothing. And one that carries small packets alone.
+//! Tests with two networks between the nodes: losing one causes no disruption while the other works. Also tests a
+//! network that carries only small packets.
 
 use serde_json::Value;
 
@@ -9,10 +10,10 @@ use crate::support::time::{now_ns, seconds, stays, wait_for};
 const NODES: [&str; 3] = ["a", "b", "w"];
 const SECOND: [u8; 3] = [10, 78, 0];
 
-/// Longer than any lease here, and than a way without answers is kept.
+/// Longer than any lease in these tests, and than the timeout of a network path.
 const LONG_ENOUGH: std::time::Duration = std::time::Duration::from_secs(6);
 
-/// Short enough for a lost network to cost the lease if there were no other, and long enough for a busy machine.
+/// Short enough that losing the only network would lose the lease, and long enough for a busy machine.
 const TIMES: &str = "timeout 2\nlease 3\nstop_timeout 3\n";
 
 /// The address of a node in the second network.
@@ -36,7 +37,7 @@ fn config(lab: &Lab, heartbeat: &str, both: bool) -> String {
     text + "}\n"
 }
 
-/// It runs on a.
+/// A cluster with two networks in which the resource runs on a.
 fn cluster(heartbeat: &str) -> Option<Lab> {
     let lab = Plan::new(&NODES).lease().hosts()?;
     lab.hosts().add_network(SECOND);
@@ -47,13 +48,13 @@ fn cluster(heartbeat: &str) -> Option<Lab> {
     Some(lab)
 }
 
-/// What a node says of networks.
+/// The lines about failed networks in a node's `status`.
 fn lost(lab: &Lab, node: &str) -> String {
     let text = lab.ctl(node, &["status"]).stdout;
     text.lines().filter(|line| line.starts_with("  network: ")).collect::<Vec<_>>().join("\n")
 }
 
-/// All nodes hear each other, over both networks.
+/// Waits until all nodes reach each other over both networks.
 fn wait_well(lab: &Lab) {
     wait_for("all is well", || {
         lab.res("a").says("lease").contains("3 of 3 votes")
@@ -63,7 +64,8 @@ fn wait_well(lab: &Lab) {
     });
 }
 
-/// What must not happen, as the history of a node has it: of a connection, a vote, a lease or a role. What a watchdog sees changes on a busy machine, too.
+/// The events in a node's history that indicate a change of a connection, vote, lease or role. A witness's observations
+/// are left out, because they also change on a busy machine.
 fn harm(lab: &Lab, node: &str) -> Vec<String> {
     const KINDS: [&str; 7] =
         ["disconnected", "peer_gone", "lease_released", "lease_won", "role_changed", "vote_freed", "votes_refused"];
@@ -74,7 +76,7 @@ fn harm(lab: &Lab, node: &str) -> Vec<String> {
         .collect()
 }
 
-/// How long a lease runs by what `status` says of it.
+/// The remaining lease time in seconds, parsed from a `status` line.
 fn left(lease: &str) -> f64 {
     let number = lease.split('+').nth(1).and_then(|rest| rest.split(' ').next()?.parse().ok());
     number.unwrap_or_else(|| panic!("no lease: {lease}"))
@@ -136,7 +138,7 @@ fn a_second_network_is_added_and_removed_by_reloads_without_an_interruption() {
             assert_eq!(lab.ctl(node, &["reload"]).code, 0);
         }
         wait_well(&lab);
-        // Whether the second one is used shows when the first one is lost.
+        // Cut the first network to show that the second is in use. Once the second is removed, cut that one.
         lab.hosts().cut_network(usize::from(!both));
         stays(LONG_ENOUGH, "it runs on a", || lab.running("a") == 1);
         lab.hosts().heal();
@@ -145,7 +147,7 @@ fn a_second_network_is_added_and_removed_by_reloads_without_an_interruption() {
     assert_eq!((lab.count("a", "start res"), lab.count("b", "start res")), (1, 0));
 }
 
-/// The answers of one would be taken for those of the other, and its vote counted twice.
+/// Otherwise one node's replies would be attributed to the other, and its vote would be counted twice.
 #[test]
 fn second_addresses_that_are_mixed_up_in_the_file_are_named_and_not_used() {
     let Some(lab) = Plan::new(&NODES).lease().hosts() else { return };
@@ -182,7 +184,7 @@ fn a_name_in_one_network_and_an_address_in_the_other_are_as_good_as_two_addresse
     stays(LONG_ENOUGH, "it runs on", || lab.running("a") == 1);
 }
 
-/// As a tunnel does whose ends are not told.
+/// This models a tunnel that drops large packets without notifying the sender.
 #[test]
 fn a_network_that_loses_large_packets_carries_a_failover() {
     let Some(lab) = Plan::new(&NODES).lease().hosts() else { return };

@@ -1,4 +1,4 @@
-//! `notify`: a script of the administrator hears of what matters, and nothing waits for it.
+//! Tests of `notify`: the administrator's script receives important events, and never blocks the daemon.
 
 use std::fs;
 use std::io::Write as _;
@@ -12,7 +12,7 @@ use crate::support::lab::Lab;
 use crate::support::plan::Plan;
 use crate::support::time::{now_ns, seconds, wait_for};
 
-/// A script for all nodes; `$0` tells it where the laboratory is.
+/// Configures a notify script for all nodes. It runs in the lab's directory.
 fn script(lab: &Lab, body: &str) -> PathBuf {
     let path = lab.dir().join("notify.sh");
     fs::write(&path, format!("#!/bin/sh\ncd {}\n{body}\n", lab.dir().display())).unwrap();
@@ -21,7 +21,7 @@ fn script(lab: &Lab, body: &str) -> PathBuf {
     path
 }
 
-/// What a node's script was told.
+/// The events that a node's notify script has received.
 fn told(lab: &Lab, node: &str) -> Vec<Value> {
     let text = fs::read_to_string(lab.dir().join(format!("told-{node}"))).unwrap_or_default();
     text.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
@@ -95,7 +95,7 @@ fn a_script_that_hangs_and_fails_is_in_nobodys_way() {
     lab.power_off("a");
     lab.wait_status("b", "primary", "run");
     assert!(seconds(now_ns() - began) < 20.0, "well before the script is ended");
-    // The next event finds another script.
+    // Replace the script, so that it fails for the next event.
     fs::write(&path, "#!/bin/sh\necho no mail server >&2\nexit 3\n").unwrap();
     let failed = format!("[WARNING] [res] notify {}: exit code 3: no mail server", path.display());
     wait_for("the failure is told, and so is that it was ended", || {

@@ -1,4 +1,5 @@
-//! What tells an operator what happens and why: status for people and for programs, explain, check, test-exec, completion.
+//! Tests of the operator's tools: `status` as text and JSON, `explain`, `check`, `test-exec`, `upgrade` and shell
+//! completion.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -33,7 +34,7 @@ fn json(output: &Output) -> Value {
     serde_json::from_str(&output.stdout).unwrap_or_else(|error| panic!("{error}: {output:?}"))
 }
 
-/// As much of JSON Schema as the schema of `status` uses; a word that this does not know is an error.
+/// Validates a value against the subset of JSON Schema that the `status` schema uses. An unknown keyword is an error.
 fn violation(schema: &Value, value: &Value, place: &str) -> Option<String> {
     let kind = match value {
         Value::Null => "null",
@@ -90,7 +91,7 @@ fn status_for_programs_keeps_to_its_schema_in_every_role() {
         let value = json(&lab.ctl(node, &["status", "--json"]));
         assert_eq!(violation(&schema, &value, "status"), None, "{value:#}");
         let resource = &value["resources"][0];
-        // All members that the schema has are there.
+        // Every property in the schema is present.
         let known = schema["properties"]["resources"]["items"]["oneOf"][0]["properties"].as_object().unwrap();
         assert_eq!(resource.as_object().unwrap().len(), known.len(), "{value:#}");
         assert_eq!((resource["role"].as_str(), resource["node"].as_str()), (Some(role), Some(node)), "{value:#}");
@@ -106,7 +107,7 @@ fn status_for_programs_keeps_to_its_schema_in_every_role() {
     assert!(violation(&schema, &wrong, "status").is_some(), "the test sees a violation");
 }
 
-/// `status` on a terminal that `script` makes.
+/// Runs `status` on a terminal created by `script`.
 fn on_terminal(lab: &Lab, node: &str, environment: &str) -> String {
     let command =
         format!("{environment} {} status -c {} -n {node}", lab::hastmonctl().display(), lab.config().display());
@@ -198,7 +199,7 @@ fn a_pause_is_said_first_wherever_an_operator_looks() {
         assert_eq!(resource["pause"]["node"], "w", "{value:#}");
         assert!(resource["pause"]["seconds_left"].as_f64().is_some_and(|left| left > 3000.0), "{value:#}");
         assert_eq!(resource["votes_kept_for"], serde_json::json!({ "node": "a", "votes": 3 }), "{value:#}");
-        // The pause has an end, and so has the lease.
+        // The pause is timed, so the lease also has an end.
         assert_eq!((&resource["runs_on"], &resource["lease_kept"]), (&"a".into(), &Value::Bool(false)));
         let text = lab.ctl(node, &["explain", "res"]).stdout;
         assert!(text.starts_with("Paused:\n  - res is paused by ") && text.contains("hastmonctl resume res"), "{text}");
@@ -251,7 +252,7 @@ fn check_says_what_may_fail_now_and_who_is_missing_with_the_reason() {
     let standard = fs::read_to_string(lab.config()).unwrap();
     lab.start("a");
     lab.start("b");
-    // What it has read stays in force there.
+    // w keeps using the configuration that it read at startup.
     lab.write_config(&standard.replace("a secret for tests only", "another secret for tests"));
     lab.start("w");
     lab.write_config(&standard);
@@ -297,7 +298,8 @@ fn check_needs_no_daemon_and_says_what_follows_from_the_settings() {
     fs::create_dir_all(lab.state_dir("a")).unwrap();
     let output = lab.ctl("a", &["check"]);
     assert_eq!(output.code, 0, "{output:?}");
-    // 3 heartbeats, or the lease if that is shorter; (5 s + 5 s) x 1.01.
+    // A failure is detected after 3 heartbeats, or after the lease if that is shorter. The takeover time is (5 s + 5 s)
+    // x 1.01.
     for part in [
         "noticed after       3.00 s",
         "power loss: started elsewhere after     10.10 s at most",
@@ -376,7 +378,7 @@ fn a_script_is_not_tried_by_a_daemon_that_has_just_begun_and_heard_nobody() {
     let lab = cluster();
     lab.stop("b");
     lab.start("b");
-    // Of a resource that runs there is nothing to know better.
+    // Even --yes cannot override the refusal while the resource is known to run.
     for arguments in [["test-exec", "res"].as_slice(), &["test-exec", "--yes", "res"]] {
         let output = lab.ctl("b", arguments);
         assert!(output.code == REFUSED && output.stderr.contains("res runs on a"), "{output:?}");
@@ -420,7 +422,7 @@ fn what_breaks_the_contract_is_told_with_the_output_of_the_script() {
             "case $1 in start) touch $up; sleep 5 & ;; stop) rm -f $up ;; status) [ -e $up ] || exit 1 ;; esac; exit 0",
             &["what it has left running holds its output open"],
         ),
-        // The service needs a second to end, and nobody waits for it.
+        // The service needs a second to exit, and `stop` does not wait for it.
         (
             "case $1 in start) [ -e $up ] || { sh -c 'trap \"sleep 1; exit\" TERM; while :; do sleep 0.1; done' slow >/dev/null 2>&1 & echo $! >$up; } ;; \
              stop) [ ! -e $up ] || kill $(cat $up); rm -f $up ;; status) [ -e $up ] || exit 1 ;; esac; exit 0",
@@ -452,7 +454,7 @@ fn a_script_is_not_tried_while_the_resource_may_run() {
     assert!(!output.stderr.contains("\\n"), "{output:?}");
 }
 
-/// A daemon in the background, as somebody starts it who has no service manager, from a program of its own.
+/// Starts `program` as a background daemon, as an operator without a service manager would.
 fn start_by_hand(lab: &Lab, program: &Path) {
     let command = lab.daemon_command("a", &[]);
     let variables = command.get_envs().filter_map(|(name, value)| Some((name, value?)));
@@ -460,7 +462,7 @@ fn start_by_hand(lab: &Lab, program: &Path) {
     assert_eq!(output.code, 0, "{output:?}");
 }
 
-/// The resource runs on `a`, which was started like that; its program.
+/// Runs the resource on `a` under a manually started copy of the daemon, and returns the path of that copy.
 fn run_by_hand(lab: &Lab) -> std::path::PathBuf {
     let program = lab.dir().join("hastmon");
     fs::copy(lab::hastmon(), &program).unwrap();
@@ -523,7 +525,7 @@ fn a_daemon_without_a_service_manager_is_upgraded_under_what_runs() {
 fn who_asks_a_daemon_that_was_killed_hears_the_next_one() {
     let lab = plan(&["a", "b", "w"]).loopback();
     start_by_hand(&lab, &lab::hastmon());
-    // The first ones are followed at once, as a rule before anybody can ask; then there is a pause.
+    // The first restarts are immediate, usually before `status` can ask. Later restarts are delayed.
     let is_waited_for = |_| {
         wait_for("the process is there that starts it again", || {
             !process::children(pid_in_file(&lab).unwrap()).is_empty()
@@ -537,7 +539,7 @@ fn who_asks_a_daemon_that_was_killed_hears_the_next_one() {
     };
     assert!((0..10).any(is_waited_for));
     assert_eq!(lab.res("a").role, "init");
-    // Who starts one nevertheless is told first that there is one.
+    // Starting another daemon anyway reports that one is already running.
     let other = lab.dir().join("other.pid").display().to_string();
     let output = run(&mut lab.daemon_command("a", &["-P", &other]));
     let told = format!("hastmon runs here already, pid: {}", pid_in_file(&lab).unwrap());

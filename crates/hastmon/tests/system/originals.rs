@@ -1,5 +1,5 @@
-//! Our daemon among originals: a peer written from the protocol's description alone plays the original, and what the
-//! daemon sends is compared with what originals were recorded to send, byte for byte.
+//! Tests of the daemon among legacy nodes. A fake peer, written only from the protocol description, acts as the legacy
+//! node. The daemon's messages are compared byte for byte with recordings of real legacy nodes.
 
 use std::net::SocketAddrV4;
 use std::time::Duration;
@@ -16,14 +16,14 @@ use crate::support::time::{stays, wait_for, wait_some};
 const ALGORITHMS: [&str; 4] = ["MD5", "SHA1", "SHA256", "RIPEMD160"];
 const SECRET: &str = "s3cret";
 
-/// More than the 3 s after which complaints would have changed something.
+/// More than the 3 s after which complaints would have had an effect.
 const LONG_ENOUGH: Duration = Duration::from_secs(5);
 
 fn key_plan(plan: Plan, algorithm: &str) -> Plan {
     plan.set("key", &format!("{{ algorithm {algorithm} secret {SECRET} }}"))
 }
 
-/// What one side of a recorded connection sent.
+/// The messages that one side of a recorded connection sent.
 fn recorded_messages(client: &str, server: &str, nth: usize, side: &str) -> Vec<Vec<u8>> {
     let recording = recorded::load("nokey.json");
     let messages = recorded::sent(&recording, client, server, nth)[side].as_array().unwrap().clone();
@@ -38,7 +38,7 @@ fn number(fields: &Fields, name: &str) -> u64 {
     }
 }
 
-/// Waits for the first message that is `so`.
+/// Waits for the first message that matches a predicate.
 fn first(original: &Original, what: &str, so: impl Fn(&Received) -> bool) -> Received {
     wait_some(what, || original.those(&so).into_iter().next())
 }
@@ -50,7 +50,7 @@ fn token_of(message: &Fields) -> Vec<u8> {
     }
 }
 
-/// Daemon a alone as primary, its only remote b an original.
+/// A lab in which only the daemon of a runs, for use as the primary of a legacy node b.
 fn our_primary(plan: Plan) -> Lab {
     let lab = plan.set("complaint_count", "30").loopback();
     lab.start("a");
@@ -183,7 +183,7 @@ fn our_secondary_takes_over_when_an_original_watchdog_has_complained_more_than_c
     assert_eq!(lab.res("b").role, "secondary");
     peer::complain(lab.ip("w"), lab.listens("b"), "res", None);
     lab.wait_call("b", "role res secondary primary", 1);
-    // Of complaints that come at once, one call may tell.
+    // One hook run may cover several complaints that arrive together.
     lab.wait_call("b", "complain res", 2);
     lab.wait_call("b", "up res", 1);
 }
@@ -270,7 +270,7 @@ fn our_watchdog_signs_its_polls_and_its_complaints() {
     }
 }
 
-/// True when an answer is a status, that is, when the request was granted.
+/// Whether any reply is a status, which means that the request was granted.
 fn is_granted(answers: &[Vec<u8>]) -> bool {
     answers.iter().any(|answer| get(&decode(answer), "role0").is_some())
 }
@@ -301,7 +301,7 @@ fn with_a_key_nobody_is_served_who_has_not_signed_with_it_now() {
     stays(Duration::from_secs(2), "the others are not", || lab.res("a").complaints == 1);
 }
 
-/// The answer to a request for `res` that was not signed as it must be.
+/// The reply to a request for `res` that lacks a valid signature.
 fn not_signed() -> Vec<u8> {
     encode(&fields([("resource0", Value::Text("res".to_owned())), ("error0", Value::I16(5))]))
 }
@@ -335,7 +335,7 @@ fn with_a_key_a_role_can_be_set_over_the_network_by_who_has_signed() {
     assert_eq!(lab.res("a").role, "secondary");
 }
 
-/// The recorded configuration of `errors.json`: priorities 5 and 7.
+/// A lab with the configuration recorded in `errors.json`: priorities 5 and 7.
 fn recorded_errors_lab(complaint_count: &str) -> Lab {
     let plan = Plan::new(&["a", "b", "w"]).priority("a", 5).priority("b", 7);
     let lab = plan.set("complaint_count", complaint_count).loopback();
@@ -343,7 +343,7 @@ fn recorded_errors_lab(complaint_count: &str) -> Lab {
     lab
 }
 
-/// Sends a recorded request from the node that sent it: the replies, and those that were recorded.
+/// Replays a recorded request from the node that sent it. Returns the actual replies and the recorded ones.
 fn replay(lab: &Lab, case: &serde_json::Value) -> (Vec<Vec<u8>>, Vec<Vec<u8>>) {
     let hosts = recorded::load("errors.json")["hosts"].clone();
     let addresses: Vec<(String, String)> =
@@ -371,7 +371,7 @@ fn refusals_are_those_that_were_recorded() {
         let lab = if what.contains("to a primary of higher priority") { &primary } else { &idle };
         let (replies, expected) = replay(lab, case);
         match what {
-            // Fault 12: the original does it.
+            // Fault 12: a legacy node grants this request.
             "set role over tcp from a friend" => assert_eq!(replies, [not_signed()], "{what}"),
             _ => assert_eq!(replies, expected, "{what}"),
         }

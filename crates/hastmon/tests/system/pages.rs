@@ -1,8 +1,10 @@
-//! The pages of docs/ are true: their commands work on hosts such as they have, print what they show, and their links lead somewhere.
+//! Tests that the documentation is correct: its commands work on hosts like those it describes and print what it shows,
+//! and its links resolve.
 //!
-//! A block of the language `console` has lines such as `a# hastmonctl status`: typed on host a, as root, on a terminal. Where a page shows
-//! what comes, that must come, numbers and line breaks apart; a line `...` stands for anything. When that has changed,
-//! `HASTMON_WRITE_PAGES=1 cargo test -p hastmon --test system pages` writes what comes now into the pages: read it before you commit it.
+//! A `console` code block has lines such as `a# hastmonctl status`, which is run on host a, as root, on a terminal. If
+//! the page shows output, the real output must match, apart from numbers and line breaks. A line `...` matches
+//! anything. After a change, `HASTMON_WRITE_PAGES=1 cargo test -p hastmon --test system docs` writes the current output
+//! into the pages. Review it before you commit it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -19,23 +21,23 @@ use crate::support::hosts::Hosts;
 use crate::support::lab::{self};
 use crate::support::time::{PATIENCE, now_ns, pause};
 
-/// The pages with commands, in the order in which an administrator comes to them.
+/// The pages with commands, in the order in which an administrator follows them.
 const IN_ORDER: [&str; 3] = ["docs/install.md", "docs/operating.md", "docs/upgrade.md"];
 
-/// A page that takes systemd, and a plug to pull: packaging/tutorial types its commands.
+/// A page that needs systemd and a real power loss. packaging/tutorial runs its commands.
 const ON_REAL_HOSTS: &str = "docs/tutorial.md";
 
-/// Commands that are not run here, by their first words, and why.
+/// The prefixes of commands that are not run here, each with the reason.
 const ELSEWHERE: [(&str, &str); 1] =
     [("hastmonctl upgrade", "it takes systemd: packaging/check runs it on hosts that have it")];
 
-/// What only looks may be asked until it sees what the page shows.
+/// Read-only commands, which are repeated until their output matches the page.
 const LOOKS: [&str; 4] = ["hastmonctl status", "hastmonctl explain", "hastmonctl check", "hastmonctl history"];
 
-/// When set, the pages get what the commands print.
+/// If this variable is set, the pages are updated with the commands' output.
 const WRITE: &str = "HASTMON_WRITE_PAGES";
 
-/// What the pages take for granted: a program to run, and a service manager for hastmon.
+/// Stand-ins for what the pages assume: a program to run, and a service manager for hastmon.
 const WEBD: &str =
     "#!/bin/sh\nwhile :; do sleep 1; done &\nif [ $1 = --foreground ]; then wait; else echo $! >\"$2\"; fi\n";
 const SYSTEMCTL: &str = "#!/bin/sh\ncase \"$*\" in\n\
@@ -47,13 +49,14 @@ fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").canonicalize().unwrap()
 }
 
-/// Three hosts with files of their own where hastmon has its files. What is installed on one is there on all: the pages say to copy it.
+/// Three hosts, each with private state directories. Installed files are shared by all hosts, because the pages say to
+/// copy them.
 struct Site {
     hosts: Hosts,
     dir: tempfile::TempDir,
-    /// Each holds the names and the mounts of its host.
+    /// For each host, a process that keeps its UTS and mount namespaces alive.
     holders: BTreeMap<&'static str, Child>,
-    /// The directory in which the next command is typed.
+    /// The working directory of the next command.
     cwd: String,
 }
 
@@ -72,7 +75,8 @@ impl Site {
         Some(site)
     }
 
-    /// What is the same on all hosts: what a package installs, and the directories for what the administrator writes.
+    /// Creates the files shared by all hosts: those that a package installs, and the directories that the administrator
+    /// writes to.
     fn fill(&self) {
         let path = |name: &str| self.dir.path().join(name);
         let copied = run(Command::new("cp").args(["-a", "/etc"]).arg(path("etc")));
@@ -91,7 +95,7 @@ impl Site {
         }
     }
 
-    /// Gives a host its name, and directories of its own for what each host has for itself.
+    /// Starts the process that gives a host its name and its private directories.
     fn hold(&self, node: &str) -> Child {
         let script = "set -e; hostname \"$1\"\n\
             for dir in run lib log; do mkdir -p \"$0/$1/$dir\"; done\n\
@@ -107,12 +111,12 @@ impl Site {
         child
     }
 
-    /// What is typed on a terminal of a host.
+    /// Runs a command on a terminal of a host.
     fn types(&self, node: &str, command: &str) -> Output {
         let holder = self.holders.get(node).unwrap_or_else(|| panic!("no host {node}")).id().to_string();
         let mut typed = Command::new("nsenter");
         typed.args(["--target", &holder, "--net", "--uts", "--mount", "script", "-qec"]);
-        // The size of a terminal, and its colours left out: they are no part of a page.
+        // Use a fixed terminal size and no colours, because the pages show none.
         typed.arg(format!("stty cols 100 rows 50; cd {} && {command}", self.cwd)).arg("/dev/null");
         typed.env_clear().envs([
             ("NO_COLOR", "1"),
@@ -128,7 +132,7 @@ impl Site {
     }
 }
 
-/// A command of a page, and what the page shows of its output: lines `from..to`.
+/// A command in a page and the output shown for it, which begins at line `from`.
 struct Step {
     page: &'static str,
     node: String,
@@ -158,7 +162,7 @@ fn steps(page: &'static str) -> Vec<Step> {
     steps
 }
 
-/// The words of a text, any number as 0.
+/// The words of a text, with every number replaced by 0.
 fn words(text: &str) -> Vec<String> {
     let shape = |word: &str| {
         let mut shape = String::new();
@@ -174,7 +178,7 @@ fn words(text: &str) -> Vec<String> {
     text.split_whitespace().map(shape).collect()
 }
 
-/// Whether a text is what a page shows.
+/// Whether the actual words match those shown in a page.
 fn fits(shown: &[String], have: &[String]) -> bool {
     match shown.split_first() {
         None => have.is_empty(),
@@ -183,7 +187,7 @@ fn fits(shown: &[String], have: &[String]) -> bool {
     }
 }
 
-/// Runs a command as the page has it; a text if it gives something else than the page shows, and what came.
+/// Runs a command from a page. Returns its output, and a description of the failure if it does not match the page.
 fn try_step(site: &Site, step: &Step) -> (String, Option<String>) {
     let shown = words(&step.shown.join("\n"));
     let looks = LOOKS.iter().any(|command| step.command.starts_with(command));
@@ -195,7 +199,7 @@ fn try_step(site: &Site, step: &Step) -> (String, Option<String>) {
         if output.code == 0 && (shown.is_empty() || fits(&shown, &words(&output.stdout))) {
             return (output.stdout, None);
         }
-        // An administrator tries again, too, when a node has not heard of the other yet.
+        // Retry as an administrator would, because the nodes may not be connected yet.
         let is_final = if output.code == 0 { !looks || std::env::var_os(WRITE).is_some() } else { false };
         if is_final || late {
             let fault =
@@ -225,7 +229,7 @@ fn the_commands_of_the_pages_print_what_the_pages_show() {
                 continue;
             }
             if write {
-                // Nobody says when all is as it will be.
+                // There is no condition to wait for, so give the cluster time to settle.
                 pause(Duration::from_secs(5));
             }
             let (came, fault) = try_step(&site, &step);
@@ -249,7 +253,7 @@ fn the_commands_of_the_pages_print_what_the_pages_show() {
     }
 }
 
-/// All pages in Markdown, by their paths.
+/// All Markdown pages, by path.
 fn pages() -> BTreeMap<PathBuf, String> {
     let inside = |dir: PathBuf| fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path());
     let all = inside(root())
@@ -258,7 +262,7 @@ fn pages() -> BTreeMap<PathBuf, String> {
     all.map(|path| (path.clone(), fs::read_to_string(path).unwrap())).collect()
 }
 
-/// The anchor that a heading gets where such pages are shown.
+/// The anchor that a Markdown renderer generates for a heading.
 fn anchor(heading: &str) -> String {
     let kept = heading.trim_start_matches('#').trim().to_lowercase();
     kept.chars()
@@ -294,7 +298,7 @@ fn the_pages_name_no_command_or_option_that_is_not_there() {
     let mut faults = String::new();
     let mut count = 0;
     for (path, text) in pages() {
-        // Between single backquotes.
+        // Look at the spans between single backquotes.
         for span in text.replace("```", "").split('`').skip(1).step_by(2) {
             let Some(rest) = span.strip_prefix("hastmonctl ").filter(|rest| !rest.starts_with('-')) else { continue };
             let (subcommand, options) = rest.split_once(' ').unwrap_or((rest, ""));

@@ -1,4 +1,4 @@
-//! A resource that is made of parts: it moves as a whole, and its clients find it where it is.
+//! Tests of a resource made of parts. It moves as a whole, and clients reach it on its current host.
 
 use std::fs;
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
@@ -14,7 +14,8 @@ use crate::support::time::{PATIENCE, wait_for, wait_some};
 
 const FLOATING: &str = "10.77.0.100";
 
-/// Hosts with a file that has an address before the script, which is told from the others by the name of its node.
+/// Hosts whose resource consists of `parts` followed by a script. The script dispatches to each node's own script by
+/// node name.
 fn cluster(parts: &str) -> Option<Lab> {
     let lab = Plan::new(&["a", "b", "w"]).lease().hosts()?;
     let script = lab.dir().join("res.sh");
@@ -45,7 +46,7 @@ fn has(lab: &Lab, node: &str) -> bool {
     addresses(lab, node).iter().any(|address| address == FLOATING)
 }
 
-/// Whose hardware address the witness has for the floating one.
+/// The witness's neighbour table entry for the floating address.
 fn known_to_clients(lab: &Lab) -> String {
     run(lab.hosts().command("w", "ip").args(["neigh", "show", FLOATING])).stdout
 }
@@ -61,14 +62,14 @@ fn an_address_moves_with_the_service_and_clients_that_knew_the_old_host_know_the
     lab.start_all();
     let first = wait_some("it runs", || ["a", "b"].into_iter().find(|node| lab.running(node) > 0 && has(&lab, node)));
     let other = if first == "a" { "b" } else { "a" };
-    // Where the daemon listens, there is somebody to talk to.
+    // Connect to the daemon's port, because it is known to have a listener.
     let place = SocketAddr::from((FLOATING.parse::<Ipv4Addr>().unwrap(), PORT));
     let reach = || lab.hosts().inside("w", || TcpStream::connect_timeout(&place, PATIENCE)).map(drop);
     reach().unwrap();
     assert!(known_to_clients(&lab).contains(&hardware_address(&lab, first)));
     lab.power_off(first);
     lab.wait_runs(other);
-    // Started before the script, it was announced before it.
+    // The address starts before the script, so it has already been announced.
     assert!(has(&lab, other));
     assert!(known_to_clients(&lab).contains(&hardware_address(&lab, other)), "{}", known_to_clients(&lab));
     reach().unwrap();
@@ -83,7 +84,7 @@ fn a_part_that_is_lost_comes_back_alone_and_a_switchover_takes_all_of_them_away(
     let service = lab.services("a");
     let shown = lab.ctl("a", &["status"]).stdout;
     assert!(shown.contains(&format!("  exec: address {FLOATING}/24; exec /")), "{shown}");
-    // As a network manager does that is started again.
+    // Remove the address, as a restarted network manager would.
     let removed = run(lab.hosts().command("a", "ip").args(["addr", "del", &format!("{FLOATING}/32"), "dev", "eth0"]));
     assert_eq!(removed.code, 0, "{}", removed.stderr);
     wait_for("the address is back", || has(&lab, "a"));
@@ -97,7 +98,7 @@ fn a_part_that_is_lost_comes_back_alone_and_a_switchover_takes_all_of_them_away(
     assert!(lab.log_text("a").contains("does not run"), "the log names the part that was lost");
 }
 
-/// Gives a host an address in the subnet of the service, without which it has no place for that.
+/// Gives a host an address in the service's subnet. Without one, the host has no interface for the floating address.
 fn join_subnet(lab: &Lab, node: &str, number: u8) {
     let address = format!("10.88.0.{number}/24");
     let output = run(lab.hosts().command(node, "ip").args(["addr", "add", &address, "dev", "eth0"]));
@@ -173,7 +174,7 @@ fn a_part_that_does_not_run_is_named_in_the_place_of_an_exit_code() {
     let Some(lab) = cluster(&format!("address {FLOATING}/24")) else { return };
     ["a", "b"].into_iter().for_each(|node| lab.before(node, "start", "exit 1"));
     lab.start_all();
-    // What `status` has said after it has a line of its own.
+    // The result of the following `status` run is on a separate line.
     let told = |node: &str| {
         lab.ctl(node, &["status"]).stdout.lines().find(|line| line.contains("script: start: ")).map(str::to_owned)
     };
@@ -199,7 +200,7 @@ fn a_reload_refuses_a_part_that_cannot_work_and_what_runs_goes_on() {
     assert!(refused.stderr.contains("goes on with the configuration that it had"), "{}", refused.stderr);
     assert_eq!(lab.services(first), service);
     assert!(has(&lab, first));
-    // A signal asks for the same, and nobody waits for the answer.
+    // SIGHUP requests the same reload, but the refusal appears only in the log.
     let told = || lab.log_text(first).matches("there is no interface eth7").count();
     let before = told();
     lab.signal(first, Signal::HUP);
@@ -217,7 +218,7 @@ fn a_service_that_takes_a_minute_to_stop_is_killed_when_its_lease_is_over_and_de
     lab.wait_status(other, "secondary", "stopped");
     let shown = lab.ctl(first, &["check"]).stdout;
     assert!(shown.contains("power loss: started elsewhere after     3.5"), "{shown}");
-    // It lives, and hears nobody: its clean stop would take longer than anybody waits.
+    // The host is alive but isolated. A clean stop would take longer than the other nodes wait.
     lab.hosts().isolate(first);
     lab.wait_call(first, "kill res", 1);
     lab.wait_runs(other);

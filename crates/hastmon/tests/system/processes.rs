@@ -1,5 +1,6 @@
-//! Processes that are killed or stopped at any moment: the main daemon, a worker, both at once, a hook. The resource never runs twice, no
-//! two calls of its script run side by side, and what may still run is said. What a worker's ordinary life is like is in `workers`.
+//! Tests in which the daemon, a worker, both, or a hook is killed or frozen at any moment. The resource must never run
+//! twice, two hooks must never run concurrently, and a resource that may still run must be reported. `workers` tests a
+//! worker's normal life cycle.
 
 use std::fs;
 use std::time::Duration;
@@ -13,18 +14,18 @@ use crate::support::time::{now_ns, pause, seconds, wait_for, wait_some};
 
 const PRIMARY: &str = "hastmon: res (primary)";
 
-/// Two nodes that beat five times a second, and nobody who complains.
+/// Two nodes with five heartbeats per second and no witness.
 fn pair() -> Plan {
     Plan::new(&["a", "b"]).set("heartbeat_interval", "200ms").set("complaint_count", "300")
 }
 
-/// The same with a watchdog.
+/// Two nodes and a witness, with five heartbeats per second.
 fn trio() -> Plan {
     Plan::new(&["a", "b", "w"]).set("heartbeat_interval", "200ms")
 }
 
-/// With a watchdog that has enough after four complaints. The nodes beat once a second: none of them may be taken for dead because the
-/// machine is busy.
+/// Three nodes, with a takeover after four complaints. The heartbeat is one second, so that a busy machine is not
+/// mistaken for a dead one.
 fn calm_trio() -> Plan {
     Plan::new(&["a", "b", "w"]).set("timeout", "1")
 }
@@ -41,17 +42,17 @@ fn worker(lab: &Lab) -> i32 {
     wait_some("there is a worker", || lab.worker("a", PRIMARY))
 }
 
-/// A number that a script has left in a file.
+/// Waits for a number that a script writes to a file.
 fn number(lab: &Lab, name: &str) -> i32 {
     let path = lab.node_dir("a").join(name);
     wait_some(&format!("{name} is written"), || fs::read_to_string(&path).ok()?.trim().parse().ok())
 }
 
-/// Calls of the script on a node take a while, and note when another one goes on beside them. One that was killed takes a moment to be
-/// gone, so it is looked at twice.
+/// Makes a node's hooks slow, and has each log any other hook that runs at the same time. A killed hook takes a moment
+/// to disappear, so the check is made twice.
 fn watch_for_calls_side_by_side(lab: &Lab, node: &str) {
     fs::create_dir_all(lab.node_dir(node).join("calls")).unwrap();
-    // A process that has ended has no program any more, even when nobody has waited for it.
+    // An exited process has no `exe` link, even before it is reaped.
     let watch = "for other in $dir/calls/*; do pid=${other##*/}; pid=${pid%.*}; [ -e \"/proc/$pid/exe\" ] || continue; sleep 0.1; \
                  [ -e \"/proc/$pid/exe\" ] && log beside \"${other##*/}\"; done; \
                  : >$dir/calls/$$.$event; trap 'rm -f $dir/calls/$$.$event' EXIT; ";
@@ -67,7 +68,7 @@ fn assert_none_side_by_side(lab: &Lab, node: &str) {
     assert!(beside.is_empty(), "calls of the script ran side by side: {beside:?}");
 }
 
-/// The daemon and a worker of it die in the same moment: neither can do anything about the end of the other.
+/// Kills the daemon and a worker so that neither can react to the other's death.
 fn kill_both(lab: &Lab, worker: i32) {
     process::freeze(lab.pid("a"));
     process::signal(worker, Signal::KILL);
@@ -86,14 +87,15 @@ fn workers_whose_daemon_was_killed_end_within_the_stop_budget_though_stop_hangs(
     lab.kill("a");
     wait_for("its worker has ended", || !process::alive(worker));
     let took = seconds(now_ns() - start);
-    // stop and the status that checks it, each with 2 s after TERM and 2 s after KILL, and a pause of 1 s: three times.
+    // Three attempts, each with `stop`, the `status` that checks it, and a pause of 1 s. Each hook gets 2 s after
+    // SIGTERM and 2 s after SIGKILL.
     let budget = 3.0 * (0.3 + 2.0 + 2.0 + 0.3 + 2.0 + 2.0 + 1.0);
     assert!(took < budget, "it took {took:.1} s");
     logged(&lab, "a", "[WARNING] [res] stop: ended because it ran longer than its limit of 300ms");
     logged(&lab, "a", "[ERROR] [res] stop did not work: the resource MAY STILL RUN on this node");
     assert_eq!(lab.count("a", "stop res"), 3);
 
-    // The next daemon finds what was left, and puts the house in order.
+    // The next daemon finds the leftover resource and stops it.
     lab.as_usual("a", "stop");
     lab.start("a");
     lab.role("a", "secondary");
@@ -112,7 +114,7 @@ fn a_daemon_that_is_killed_while_start_runs_leaves_nothing_that_starts_later() {
     wait_for("all has ended", || lab.everything("a").is_empty());
     let calls = lab.calls("a");
     let at = |call: &str| calls.iter().position(|have| have == call);
-    // Or killed before it could say a word, on a machine that is busy.
+    // On a busy machine the child may be killed before it logs anything, which also passes.
     assert!(at("late") < at("stop res"), "{calls:?}");
     assert_eq!(lab.running("a"), 0);
 }
@@ -132,7 +134,7 @@ fn a_daemon_that_starts_while_the_old_one_is_being_cleaned_up_says_so_and_waits(
     logged(&lab, "a", &waits);
     lab.wait_call("a", "stopping", 1);
     assert_eq!((lab.res("a").role.as_str(), lab.count("a", "start res")), ("primary", 1));
-    // It can be told to do something else meanwhile, and to stop.
+    // The daemon still accepts role changes while it waits.
     lab.role("a", "secondary");
     lab.role("a", "primary");
     fs::write(lab.node_dir("a").join("go"), "").unwrap();
@@ -145,7 +147,7 @@ fn a_daemon_that_starts_while_the_old_one_is_being_cleaned_up_says_so_and_waits(
 
 #[test]
 fn a_daemon_stops_in_order_although_a_worker_of_the_one_before_does_not_end() {
-    // The `stop` waits for this test.
+    // Use a longer timeout, because `stop` waits for this test.
     let lab = alone().set("stop_timeout", "3").loopback();
     lab.start("a");
     lab.role("a", "primary");
@@ -175,7 +177,8 @@ fn a_worker_that_stands_still_when_its_daemon_dies_stops_its_resource_before_it_
     let worker = worker(&lab);
     process::freeze(worker);
     lab.kill("a");
-    // The kernel wakes it like this, unless the first process of the system is one of the same session, as in some containers.
+    // The kernel normally wakes the worker with these signals, but not if PID 1 is in the same session, as in some
+    // containers.
     process::signal(worker, Signal::HUP);
     process::signal(worker, Signal::CONT);
     wait_for("it has stopped its resource and ended", || lab.everything("a").is_empty());
@@ -187,7 +190,7 @@ fn a_worker_that_stands_still_when_its_daemon_dies_stops_its_resource_before_it_
 #[test]
 fn what_a_killed_worker_leaves_of_its_start_is_ended_before_its_successor_begins() {
     let lab = alone().loopback();
-    // The orphan ignores TERM, has a child that does so too, and is not one to end by itself.
+    // The orphaned hook and its child both ignore SIGTERM and never exit by themselves.
     let start = "trap '' TERM; (while :; do sleep 0.05; done) & echo $! >$dir/child; echo $$ >$dir/orphan; while :; do sleep 0.05; done";
     lab.before("a", "start", start);
     lab.start("a");
@@ -230,7 +233,7 @@ fn a_service_that_the_killed_workers_start_has_begun_in_its_own_session_is_left_
     assert_eq!(lab.count("a", "start res"), 1);
 }
 
-/// A `start` that leaves a service which is on no record; the next one says when that still runs.
+/// A `start` that leaves a service running without recording it. The next `start` logs if that service still runs.
 const UNKNOWN_SERVICE: &str = "if read -r old 2>/dev/null <$dir/service; then [ -e /proc/$old/exe ] && log beside; else \
                                setsid sleep 100000 >/dev/null 2>&1 </dev/null & echo $! >$dir/service; log hung; sleep 1000; fi";
 
@@ -284,7 +287,7 @@ fn what_a_worker_and_its_daemon_leave_of_their_start_is_ended_by_the_next_daemon
     assert!(
         lab.everything("a").iter().any(|pid| process::title(*pid).is_some_and(|title| title.contains("start res")))
     );
-    // It is secondary now, and another node may be primary: the start must not end well.
+    // The node is now secondary and another node may be primary, so the old `start` must not complete.
     lab.start("a");
     logged(&lab, "a", "was killed while it called start, which still runs: ending it first");
     lab.wait_status("a", "secondary", "stopped");
@@ -313,7 +316,7 @@ fn a_daemon_in_role_init_says_what_a_killed_worker_may_have_left_running() {
     lab.role("a", "secondary");
     lab.wait_status("a", "secondary", "stopped");
     assert_eq!(lab.running("a"), 0);
-    // In order again: the next daemon has nothing to say.
+    // After a clean shutdown, the next daemon logs no warning.
     assert_eq!(lab.stop("a"), 0);
     let before = lab.log_text("a").len();
     lab.start("a");
@@ -363,7 +366,7 @@ fn a_worker_that_stands_still_for_a_while_is_told_of_and_goes_on() {
     let (service, worker) = (lab.services("a"), worker(&lab));
     process::freeze(worker);
     logged(&lab, "a", "[WARNING] [res] the worker has said nothing for ");
-    // It is asked of all the same.
+    // `status` still works while the worker is frozen.
     assert_eq!((lab.res("a").role.as_str(), lab.res("a").worker), ("primary", Some(worker)));
     process::signal(worker, Signal::CONT);
     logged(&lab, "a", "[INFO] [res] the worker speaks again");
@@ -386,7 +389,7 @@ fn a_worker_that_stands_still_for_too_long_is_replaced_and_its_service_goes_on()
 
 #[test]
 fn workers_of_secondary_and_watchdog_that_stand_still_go_on_where_they_were() {
-    // Both at once, so nobody is heard of for longer than a primary goes on usually.
+    // Both are frozen at once, so the primary has no contact for longer than it normally tolerates.
     let lab = trio().set("complaint_count", "300").loopback();
     lab.run_standard();
     let find = |(node, title)| (node, lab.worker(node, title).unwrap());
@@ -410,14 +413,14 @@ fn workers_of_secondary_and_watchdog_that_stand_still_go_on_where_they_were() {
 
 // At any moment
 
-/// How often it kills, and another seed, to be set by hand: HASTMON_TEST_ROUNDS=500 HASTMON_TEST_SEED=7.
+/// The default number of kills. To change it or the seed: HASTMON_TEST_ROUNDS=500 HASTMON_TEST_SEED=7.
 const ROUNDS: u64 = 6;
 
 fn set_by_hand(name: &str) -> Option<u64> {
     std::env::var(name).ok()?.parse().ok()
 }
 
-/// Numbers that are the same in every run.
+/// A deterministic random number generator.
 struct Dice(u64);
 
 impl Dice {
@@ -429,7 +432,7 @@ impl Dice {
     }
 }
 
-/// The processes of the service on a node, whether its script knows of them or not.
+/// The number of service processes on a node, including those that its script does not know.
 fn service_processes(lab: &Lab, node: &str) -> usize {
     let run = lab.node_dir(node).join("run");
     let is_service = |pid: &i32| {
@@ -478,12 +481,12 @@ fn killed_at_any_moment_nothing_runs_twice_or_side_by_side() {
     }
     assert_none_side_by_side(&lab, "a");
     assert_eq!(lab.running("b"), 0);
-    // Every start of the resource followed its end.
+    // Check that the resource never started while it was already running.
     let mut runs = false;
     for event in lab.events().iter().filter(|event| event.node == "a") {
         match event.what.as_str() {
             "up" => assert!(!std::mem::replace(&mut runs, true), "started twice: {:?}", lab.calls("a")),
-            // A stop that was killed may have done its work and not said so.
+            // A killed `stop` may have succeeded without logging it.
             "down" | "died" | "stop" => runs = false,
             _ => {}
         }

@@ -1,4 +1,4 @@
-//! Programs that hastmon runs itself (`process`): real ones, started by the process that does so for a worker, with control groups and without.
+//! Tests of the `process` part with real programs, started by the parts helper, with and without control groups.
 
 use std::fs;
 use std::os::unix::process::CommandExt as _;
@@ -14,16 +14,16 @@ use crate::support::plan::Plan;
 use crate::support::process::{alive, pids, signal};
 use crate::support::time::{now_ns, pause, seconds, wait_for, wait_some};
 
-/// A resource of one program.
+/// A resource that consists of one program.
 struct Program {
     name: String,
     words: Vec<String>,
-    /// The program sees control groups.
+    /// Whether control groups are available to the program.
     has_groups: bool,
 }
 
 impl Program {
-    /// A shell that runs a script.
+    /// A program that is a shell running `script`.
     fn new(name: &str, script: &str) -> Self {
         let name = format!("test-{name}-{}", std::process::id());
         Self { name, words: ["/bin/sh", "-c", script].map(str::to_owned).to_vec(), has_groups: true }
@@ -61,13 +61,13 @@ impl Program {
         Path::new("/run/hastmon").join(format!("resource-{}", self.name)).join("process@a")
     }
 
-    /// As if /run had been emptied, where other tests have files as well.
+    /// Simulates an emptied /run, without removing the records of other tests.
     fn empty_run(&self) {
         fs::remove_dir_all(self.record().parent().unwrap()).unwrap();
         forget_search();
     }
 
-    /// The number of its first process.
+    /// The pid of the program's main process.
     fn main(&self) -> i32 {
         let text = fs::read_to_string(self.record()).unwrap();
         text.split(' ').next().unwrap().parse().unwrap()
@@ -77,7 +77,7 @@ impl Program {
         Path::new("/var/log/hastmon").join(format!("{}.log", self.name))
     }
 
-    /// All that it has started, which has its name among its words.
+    /// All processes of the program, identified by its name among their arguments.
     fn all(&self) -> Vec<i32> {
         let has_name = |pid: &i32| {
             let words = fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
@@ -87,9 +87,9 @@ impl Program {
     }
 }
 
-/// What some search has found a moment ago, which has that moment's programs alone.
+/// Removes the cached result of the last process search, which lists only the programs that ran then.
 fn forget_search() {
-    // Another test may have done so.
+    // Another test may already have removed it.
     let _ = fs::remove_file("/run/hastmon/programs");
 }
 
@@ -102,7 +102,7 @@ impl Drop for Program {
     }
 }
 
-/// A program that has a child in its own session and one in another, which all know the name of the resource.
+/// A program with one child in its own session and one in another session. All have the resource's name as an argument.
 fn family(name: &str) -> Program {
     let mut program = Program::new(name, "setsid sh -c 'sleep 1000; :' \"$0\" & sh -c 'sleep 1000; :' \"$0\"; :");
     program.words.push(program.name.clone());
@@ -116,7 +116,7 @@ fn lives_and_ends_as_a_whole(program: &Program) {
     let main = program.main();
     program.must("start", 0);
     assert_eq!((program.must("status", 0), program.main()), (String::new(), main), "a second start changes nothing");
-    // The one in the other session stays.
+    // Kill the main process. The child in the other session survives.
     signal(main, Signal::KILL);
     wait_for("it has ended", || !alive(main));
     assert!(program.must("status", 2).contains("has ended, but its process"));
@@ -190,7 +190,7 @@ fn a_program_that_cannot_work_is_a_start_that_has_failed_with_its_exit_code_and_
     let mut missing = Program::new("missing", "");
     missing.words = vec!["/nonexistent/program".to_owned()];
     assert!(missing.must("start", 1).contains("/nonexistent/program: No such file"));
-    // It would be taken for one that works, and nobody would know when it ends.
+    // A program that daemonizes is refused: it would appear to work, but its exit could not be detected.
     let mut leaves = Program::new("leaves", "setsid sh -c 'sleep 1000; :' \"$0\" & exit 0");
     leaves.words.push(leaves.name.clone());
     assert!(leaves.must("start", 1).contains("have it stay in the foreground"));
@@ -203,7 +203,7 @@ fn a_server_that_goes_into_the_background_and_writes_over_its_environment_is_fou
     let mut program = Program::new("nginx", script);
     program.words.push(program.name.clone());
     program.has_groups = false;
-    // On a busy machine it has not gone within the first steps.
+    // On a busy machine the program may not have daemonized before `start` returns.
     if program.call("start").code == 0 {
         wait_for("it has gone", || program.call("status").code != 0);
         program.must("status", 2);
@@ -222,7 +222,7 @@ fn the_number_of_a_program_that_has_ended_may_be_anothers() {
     wait_for("it has ended", || !alive(main));
     let mut other = Command::new("setsid").args(["sleep", "1000"]).stdin(Stdio::null()).spawn().unwrap();
     let number = i32::try_from(other.id()).unwrap();
-    // Without its control group, so that numbers alone count.
+    // Omit the control group from the record, so that only the pid identifies the program.
     let reused: Vec<&str> = record.split(' ').skip(1).take(2).collect();
     fs::write(program.record(), format!("{number} {} \n", reused.join(" "))).unwrap();
     program.must("status", 1);
@@ -272,7 +272,7 @@ fn check_warns_of_a_container_that_outlives_its_client() {
     assert!(checked.contains(&format!("web: {line}: docker runs the container apart from itself")), "{checked}");
 }
 
-/// Three nodes on this host, and the program of one resource on one of the first two.
+/// Three nodes on this host, with one resource whose program runs on one of the first two.
 struct Cluster {
     lab: Lab,
     program: Program,
@@ -297,7 +297,7 @@ impl Cluster {
         Self { lab, program }
     }
 
-    /// The first process of the program on a node.
+    /// The pid of the program's main process on a node, if it runs.
     fn runs(&self, node: &str) -> Option<i32> {
         let record = self.program.record().with_file_name(format!("process@{node}"));
         let text = fs::read_to_string(record).ok()?;
@@ -371,7 +371,7 @@ fn a_program_that_is_killed_runs_again_at_once_however_long_a_heartbeat_is() {
         .collect();
     times.sort_unstable();
     println!("from kill -9 to the next process: {:?} s", times.iter().map(|time| seconds(*time)).collect::<Vec<_>>());
-    // At a heartbeat it would be half of one, 5 s.
+    // Polling at each heartbeat would take 5 s on average.
     assert!(seconds(times[2]) < 2.0, "{times:?}");
     let log = cluster.lab.log_text(node);
     assert!(log.contains("/bin/sh has ended; its last words: begun; all of them: /var/log/hastmon/"), "{log}");
@@ -429,7 +429,7 @@ fn with_a_pidfile_the_death_of_a_service_is_seen_and_its_script_left_in_peace_un
     let killed = now_ns();
     lab.kill_service("a", "res");
     lab.wait_runs("a");
-    // Without the file it would be found a minute after the last look.
+    // Without the pidfile, the death would be detected only a minute after the last check.
     assert!(seconds(now_ns() - killed) < 20.0);
     assert!(calls() > before);
 }

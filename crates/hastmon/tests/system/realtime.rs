@@ -1,4 +1,4 @@
-//! `realtime on`: which processes run before everything else, and which do not.
+//! Tests of which processes get realtime scheduling with `realtime on`.
 
 use std::fs;
 
@@ -6,17 +6,17 @@ use crate::support::lab::Lab;
 use crate::support::plan::Plan;
 use crate::support::time::{wait_for, wait_some};
 
-/// What `sched_getscheduler` calls the policy of every process, and SCHED_RR.
+/// The values of SCHED_OTHER (the default policy) and SCHED_RR.
 const OTHER: u32 = 0;
 const ROUND_ROBIN: u32 = 2;
 
-/// The policy of a process: field 41 of its `stat`, where 3 is the first one after the name.
+/// The scheduling policy of a process: field 41 of its `stat`, where field 3 is the first after the name.
 fn policy(pid: i32) -> Option<u32> {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
     stat.rsplit_once(") ")?.1.split(' ').nth(41 - 3)?.parse().ok()
 }
 
-/// A node that runs its resource alone, and the first process of a `status` that is still under way.
+/// A single-node lab, and the pid of a `status` hook that is still running.
 fn running(realtime: &str) -> (Lab, i32) {
     let lab = Plan::new(&["a"]).set("realtime", realtime).in_resource("status_timeout 60").loopback();
     lab.before(
@@ -37,7 +37,7 @@ fn daemon_and_worker_are_realtime_and_a_hook_is_not() {
     let worker = wait_some("the worker is there", || lab.worker("a", "hastmon: res (primary)"));
     let log = lab.log_text("a");
     if log.contains("no realtime scheduling") {
-        // Said once, by the daemon alone.
+        // The warning is logged once, by the daemon only.
         assert_eq!(log.matches("no realtime scheduling").count(), 1, "{log}");
         eprintln!("not tested: realtime scheduling is not permitted here");
     } else {
@@ -45,7 +45,7 @@ fn daemon_and_worker_are_realtime_and_a_hook_is_not() {
         assert_eq!(policy(lab.pid("a")), Some(ROUND_ROBIN));
     }
     assert_eq!(policy(hook), Some(OTHER));
-    // It is started, ended and heard of as without.
+    // Hooks otherwise work as they do without realtime scheduling.
     fs::write(lab.node_dir("a").join("seen"), "").unwrap();
     lab.wait_runs("a");
     lab.as_usual("a", "status");

@@ -1,5 +1,5 @@
-//! The configuration read again, by a signal and by `hastmonctl reload`: what it changes, what it leaves alone, and what a
-//! faulty one does, which is nothing.
+//! Tests of reloading the configuration by signal and by `hastmonctl reload`: what changes and what is left alone. An
+//! invalid configuration must change nothing.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -26,13 +26,13 @@ use crate::support::time::{now_ns, seconds, wait_for, wait_some, wait_some_withi
 mod addresses;
 mod parameters;
 
-/// Exit code of a configuration that cannot be used.
+/// The exit code for an invalid configuration.
 const CONFIG: i32 = 78;
 
-/// A hook that runs until it is told to end, and says so.
+/// A hook that runs until it gets SIGTERM, and logs that.
 const HANGS: &str = "trap 'log terminated; exit 1' TERM; log hung; sleep 1000 & wait";
 
-/// The four places of a parameter in the file of node a, from the outermost.
+/// The four scopes in which a parameter can be set for node a, from the outermost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Place {
     Top,
@@ -43,7 +43,8 @@ enum Place {
 
 use Place::{Node, Own, Resource, Top};
 
-/// A configuration for node a alone: its own lines, and those of a test in their places. `@x` is the address of node x.
+/// A configuration for node a alone, with the test's lines added in their scopes. `@x` stands for the address of node
+/// x.
 fn file(lab: &Lab, lines: &[(Place, &str)]) -> String {
     let at = |place: Place| -> String {
         lines.iter().filter(|(have, _)| *have == place).map(|(_, line)| format!("{line}\n")).collect()
@@ -51,7 +52,8 @@ fn file(lab: &Lab, lines: &[(Place, &str)]) -> String {
     let has = |word: &str| lines.iter().any(|(_, line)| line.starts_with(word));
     let unless = |word: &str, line: String| if has(word) { String::new() } else { line };
     let text = [
-        // A node that is alone gives up after so many heartbeats, and a busy machine may take minutes for what a test waits for.
+        // An isolated node gives up after `complaint_count` heartbeats. Set it high, because a test may take minutes on
+        // a busy machine.
         "timeout 20\ncomplaint_count 10000\ncomplaint_interval 3600\n".to_owned(),
         unless("heartbeat_interval", "heartbeat_interval 200ms\n".to_owned()),
         at(Top),
@@ -74,7 +76,7 @@ fn reload(lab: &Lab, node: &str) -> Output {
     lab.ctl(node, &["reload"])
 }
 
-/// Reads the file again, which must succeed: what is said of it.
+/// Reloads the configuration, asserts success, and returns the command's output.
 #[track_caller]
 fn reloaded(lab: &Lab, node: &str) -> String {
     let output = reload(lab, node);
@@ -82,7 +84,7 @@ fn reloaded(lab: &Lab, node: &str) -> String {
     output.stdout
 }
 
-/// What the sockets of a process are, those it passes on and gets included.
+/// The sockets that a process has open, including those passed between processes.
 fn sockets(pid: i32) -> BTreeSet<String> {
     descriptors(pid).into_iter().map(|(_, target)| target).filter(|target| target.starts_with("socket:")).collect()
 }
@@ -95,14 +97,14 @@ fn workers(lab: &Lab, node: &str) -> Vec<(String, i32, BTreeSet<String>)> {
     all
 }
 
-/// A poll from an address that is answered.
+/// Whether a poll from this address gets a reply.
 fn answers(from: Ipv4Addr, to: SocketAddrV4) -> bool {
     let Ok(mut wire) = Wire::connect(from, to) else { return false };
     wire.send(&encode(&poll_of("res")));
     wire.receive().is_some()
 }
 
-/// A request on a control socket that is answered.
+/// Whether a request on this control socket gets a reply.
 fn control_answers(path: &Path) -> bool {
     let Ok(mut stream) = UnixStream::connect(path) else { return false };
     stream.write_all(&encode(&poll_of("res"))).is_ok() && stream.read_exact(&mut [0; 5]).is_ok()
@@ -147,7 +149,7 @@ fn what_changes_one_resource_does_not_touch_another() {
     assert_eq!((workers(&lab, "a"), workers(&lab, "b"), lab.services("a")), before, "nor its own connections");
 }
 
-// Faults.
+// Invalid configurations.
 
 #[test]
 fn a_file_that_cannot_be_used_changes_nothing_and_says_why() {
@@ -203,14 +205,14 @@ fn a_file_that_cannot_be_used_changes_nothing_and_says_why() {
     assert_eq!(state(), before);
     drop(taken);
     assert!(reloaded(&lab, "a").contains("1 as before"));
-    // Without its socket's path the file is all that hastmonctl has to go by.
+    // Without --control, hastmonctl reads the configuration itself and reports the error.
     lab.write_config(&format!("{good}nonsense here\n"));
     let output = reload(&lab, "a");
     assert_eq!(output.code, CONFIG);
     assert!(output.stderr.contains("unknown parameter `nonsense`"), "{}", output.stderr);
 }
 
-// Resources and nodes come and go.
+// Adding and removing resources and nodes.
 
 fn names(lab: &Lab, node: &str) -> Vec<String> {
     lab.status(node).into_iter().map(|block| block.name).collect()
@@ -252,7 +254,7 @@ fn a_resource_that_is_added_takes_up_its_role_and_one_that_is_removed_is_stopped
         fs::read_dir(lab.node_dir("a"))
             .unwrap()
             .map(|entry| entry.unwrap().file_name().into_string().unwrap())
-            // Beside each lock the worker notes which call of the script runs.
+            // Next to each lock, the worker records which hook is running.
             .filter(|name| name.starts_with("pid.") && !name.ends_with("~call"))
             .count()
     };
@@ -305,7 +307,7 @@ fn before_a_reload_stops_what_runs_check_says_so_and_how_to_rename_it() {
     lab.write_config(&config.replace("resource res {", "resource new {"));
     assert!(check().contains("new is new there and made of the same"), "{}", check());
     assert!(!lab.ctl("b", &["check"]).stdout.contains("it runs here"));
-    // As it is told there.
+    // Follow the advice in that message.
     assert_eq!(lab.ctl("a", &["pause", "res"]).code, 0);
     let changes = reloaded(&lab, "a");
     assert!(changes.ends_with("1 added (new), 1 removed (res), 0 as before. Stops here: res.\n"), "{changes}");
@@ -340,7 +342,7 @@ fn a_resource_that_comes_back_while_it_ends_is_stopped_first() {
         let changes = reloaded(&lab, "a");
         assert!(changes.contains("1 removed (res)"), "{changes}");
         lab.wait_call("a", "stopping", times + 1);
-        // It is no longer to be had for anything else.
+        // The resource accepts no commands or connections while it is being removed.
         let output = lab.ctl("a", &["role", "secondary", "res"]);
         let told = "[WARNING] [res] Received error 1 from hastmon.\n\
             [ERROR] resource res has left the configuration of this node, which is stopping it\n";
@@ -369,7 +371,7 @@ fn another_node_comes_and_goes_without_a_restart() {
     let config = lab.standard_config();
     let from = config.find("\ton c {").unwrap();
     let without = config[..from].to_owned() + "}\n";
-    // Its address stays where it listens.
+    // Remove the address of c only from the `remote` lists, not from its `listen` line.
     let in_a_list = |line: &str| line.trim_start().starts_with("remote");
     let text: Vec<String> = without
         .lines()
@@ -391,7 +393,7 @@ fn another_node_comes_and_goes_without_a_restart() {
     assert_eq!((lab.worker("a", "hastmon: res (primary)"), lab.services("a")), before);
 }
 
-// More than one at a time.
+// Concurrent reloads.
 
 #[test]
 fn of_two_reloads_the_file_that_was_read_last_is_in_force() {
@@ -399,7 +401,7 @@ fn of_two_reloads_the_file_that_was_read_last_is_in_force() {
     let text = |count: u32| file(&lab, &[(Own, &format!("complaint_count {count}"))]);
     lab.write_config(&text(1));
     lab.start("a");
-    // A pipe in place of the file: it is read for as long as the test likes, as a file on a file system that hangs.
+    // Replace the file with a pipe, so that reading it blocks for as long as the test wants, as on a hung file system.
     let pipe = lab.dir().join("pipe");
     assert_eq!(run(Command::new("mkfifo").arg(&pipe)).code, 0);
     fs::rename(&pipe, lab.config()).unwrap();
@@ -490,7 +492,7 @@ fn a_daemon_whose_file_cannot_be_read_to_its_end_stops_all_the_same() {
     assert_eq!(lab.stop("a"), 0);
     assert!(now_ns() - start < 10_000_000_000, "after {:.1} s", seconds(now_ns() - start));
     assert!(!lab.pidfile("a").exists() && !lab.control_socket("a").exists());
-    // For the laboratory's report, should the test fail.
+    // Remove the pipe, or the lab's failure report would block on it.
     fs::remove_file(lab.config()).unwrap();
 }
 
@@ -505,7 +507,7 @@ fn a_worker_that_is_stuck_meanwhile_gets_its_settings_when_it_is_back() {
     lab.wait_call("a", "start res", 3);
     let worker = lab.worker("a", "hastmon: res (primary)").unwrap();
     process::signal(worker, Signal::STOP);
-    // More polls than may wait for it, in the daemon and in the kernel.
+    // Send more polls than the daemon and the kernel could queue for the worker.
     for _ in 0..800 {
         assert!(answers(lab.ip("w"), lab.listens("a")));
     }

@@ -1,5 +1,5 @@
-//! The main daemon dies, or is started again, while its resource runs: what runs goes on, and no other node takes over. When no daemon comes back, what
-//! runs is stopped before another node starts it.
+//! Tests in which the daemon dies or restarts while its resource runs. The resource keeps running and no other node
+//! takes over. If no daemon returns, the resource is stopped before another node starts it.
 
 use std::fs;
 use std::path::PathBuf;
@@ -15,7 +15,7 @@ use crate::support::time::{pause, stays, wait_for, wait_some};
 
 const PRIMARY: &str = "hastmon: res (primary)";
 
-/// The resource runs on `a`, and `b` and `w` know that.
+/// A lab in which the resource runs on `a`, and `b` and `w` know that.
 fn running() -> Lab {
     let lab = Plan::new(&["a", "b", "w"]).lease().loopback();
     lab.run_standard();
@@ -26,7 +26,7 @@ fn service(lab: &Lab) -> i32 {
     wait_some("it runs on a", || lab.services("a").first().map(|(_, pid)| *pid))
 }
 
-/// It has run on `a` all the time, as one process.
+/// Asserts that the same service process has run on `a` the whole time.
 fn assert_undisturbed(lab: &Lab, service_before: i32) {
     assert_eq!((lab.count("a", "start res"), lab.count("a", "stop res"), lab.count("b", "start res")), (1, 0, 0));
     assert_eq!(service(lab), service_before);
@@ -51,13 +51,13 @@ fn a_daemon_that_is_killed_again_and_again_costs_the_service_nothing() {
     assert!(lab.log_text("a").contains("it has run on while hastmon was started again"));
     let awaited = |event: &&str| event.contains("the resource runs on, and is stopped unless hastmon is started again");
     assert_eq!(lab.ctl_history("a", &[]).lines().filter(awaited).count(), 3, "the next daemon has it in its history");
-    // From here on it fails over as ever.
+    // Failover still works normally.
     lab.stop("a");
     lab.wait_status("b", "primary", "run");
     lab.assert_never_two();
 }
 
-/// The files of a daemon and its workers, which are in /run as a rule.
+/// The runtime files of a daemon and its workers, which are normally in /run.
 fn found_by(lab: &Lab) -> Vec<PathBuf> {
     let files = fs::read_dir(lab.node_dir("a")).unwrap().map(|file| file.unwrap().path());
     let is_found_by = |path: &PathBuf| {
@@ -160,7 +160,7 @@ fn a_daemon_in_the_background_that_dies_is_started_again_by_itself() {
     lab.wait_status("a", "primary", "run");
     assert_undisturbed(&lab, before);
     wait_for("the history tells of it", || lab.ctl_history("a", &[]).contains("hastmon has died"));
-    // One that is stopped stays so.
+    // A daemon that is stopped on purpose is not restarted.
     let second = pid().unwrap();
     process::signal(second, Signal::TERM);
     lab.wait_status("b", "primary", "run");
@@ -196,7 +196,7 @@ fn a_start_that_is_under_way_when_the_daemon_dies_is_let_end() {
     lab.assert_never_two();
 }
 
-/// The `start` on `a` does not end, and its daemon has been replaced.
+/// A lab in which `start` hangs on `a` and the daemon has been restarted.
 fn restarted_in_a_start() -> Lab {
     let lab = Plan::new(&["a", "b", "w"]).lease().set("start_timeout", "600").loopback();
     lab.before("a", "start", "log begun; sleep 600");
@@ -242,7 +242,7 @@ fn such_a_start_holds_up_no_end_of_the_daemon_during_a_pause() {
 
 #[test]
 fn a_primary_that_is_stopped_is_heard_by_a_standby_that_was_restarted_a_moment_before() {
-    // So long that no heartbeat comes between.
+    // Use an interval so long that no heartbeat occurs during the test.
     let lab = Plan::new(&["a", "b"]).lease().set("heartbeat_interval", "20").loopback();
     lab.start_all();
     lab.role("b", "secondary");
@@ -307,7 +307,7 @@ fn what_another_script_has_started_is_stopped_by_that_one() {
 
 #[test]
 fn what_has_left_the_file_while_no_daemon_ran_is_stopped_by_the_next_one_at_once() {
-    // Its worker would wait for longer than this test does.
+    // With this lease, the worker alone would wait longer than the test does.
     let lab = Plan::new(&["a", "b", "w"]).lease().set("lease", "600s").loopback();
     lab.run_standard();
     lab.kill("a");
@@ -339,7 +339,7 @@ fn a_witness_that_was_restarted_a_moment_before_delays_no_takeover() {
     lab.kill("w");
     lab.start("w");
     lab.role("w", "watchdog");
-    // b is connected to it, and a not yet.
+    // At this point b is connected to the witness, but a is not yet.
     wait_for("b would take over", || lab.res("b").says("standby").starts_with("would take over in about"));
     lab.stop("a");
     lab.wait_status("b", "primary", "run");
@@ -440,7 +440,7 @@ fn a_daemon_that_has_never_had_a_worker_is_started_again_too() {
     wait_for("all of it has ended", || lab.everything("a").is_empty());
 }
 
-/// The worker of before is still at a `stop` that fails when the next daemon begins.
+/// Restarts the daemon while the old worker is running a `stop` that then fails.
 fn is_stopped_after_a_restart_in_the_midst_of_its_stop(order: impl FnOnce(&Lab)) -> Lab {
     let lab = Plan::new(&["a"])
         .lease()
@@ -459,7 +459,7 @@ fn is_stopped_after_a_restart_in_the_midst_of_its_stop(order: impl FnOnce(&Lab))
     lab.ended("a");
     lab.start("a");
     lab.wait_call("a", "refused", 1);
-    // The new daemon has looked for what is left.
+    // Once it answers, the new daemon has searched for leftover resources.
     wait_for("it answers", || lab.ctl("a", &["status"]).code == 0);
     fs::remove_file(slow).unwrap();
     wait_for("it is told", || lab.ctl("a", &["check"]).stdout.contains("res: stop has failed"));

@@ -1,11 +1,11 @@
-//! Roles as they are set and shown: `hastmonctl role` and `status`, line by line as originals print them.
+//! Tests of `hastmonctl role` and `status`. Their output must match that of a legacy node line by line.
 
 use crate::support::lab::Lab;
 use crate::support::plan::Plan;
 use crate::support::recorded;
 use crate::support::time::{PATIENCE, now_ns, pause, wait_for};
 
-/// Waits until a command prints exactly this; shows what it prints instead when it never does.
+/// Waits until a command prints exactly this text. On timeout, panics with the actual output.
 #[track_caller]
 fn wait_prints(lab: &Lab, node: &str, arguments: &[&str], expected: &str) {
     let start = now_ns();
@@ -20,10 +20,11 @@ fn wait_prints(lab: &Lab, node: &str, arguments: &[&str], expected: &str) {
     }
 }
 
-/// The line that an original does not have.
+/// The one line that a legacy node does not print.
 const UNPROTECTED: &str = "  protection: none: legacy peers are allowed (--legacy-peers), two primaries are possible\n";
 
-/// What an original printed, and that nothing protects the resource, with this laboratory's addresses, paths and process ids, and with no complaints.
+/// The recorded output of a legacy node, adapted to this lab's addresses, paths and pids, with no complaints and with
+/// the protection line added.
 fn as_recorded(lab: &Lab, node: &str, command: &str, worker: &str) -> String {
     let recording = recorded::load("nokey.json");
     let mut text = recorded::printed(&recording, node, command);
@@ -40,7 +41,7 @@ fn as_recorded(lab: &Lab, node: &str, command: &str, worker: &str) -> String {
     text.lines().map(|text| line(text) + "\n" + more(text)).collect()
 }
 
-/// The recorded cluster: a primary, b secondary, w watching, threshold 1.
+/// The cluster of the recording: primary a, secondary b, witness w, and a complaint threshold of 1.
 fn recorded_cluster() -> Lab {
     let lab = Plan::new(&["a", "b", "w"]).set("complaint_count", "1").loopback();
     lab.start_all();
@@ -160,7 +161,7 @@ fn a_role_that_is_set_again_changes_nothing() {
 fn every_role_can_follow_every_other() {
     let lab = Plan::new(&["a", "b"]).set("complaint_count", "100").loopback();
     lab.start("a");
-    // Each of the twelve steps from one role to another, once.
+    // This sequence makes each of the twelve possible role changes once.
     let way = [
         "primary",
         "init",

@@ -1,5 +1,5 @@
-//! Exec scripts that misbehave in every way that scripts do: what the state becomes, what the log says, and that nothing of the
-//! daemon is in their hands. What well-behaved ones may expect is in `hooks`.
+//! Tests of misbehaving exec scripts: the resulting state, the log output, and that they cannot harm the daemon.
+//! `hooks` tests what well-behaved scripts can rely on.
 
 use std::fs;
 use std::os::unix::fs::{PermissionsExt, symlink};
@@ -15,7 +15,7 @@ use crate::support::time::{wait_for, wait_some};
 /// A worker's title in these tests.
 const PRIMARY: &str = "hastmon: res (primary)";
 
-/// One node and nobody to wait for, that beats five times a second.
+/// A single node with five heartbeats per second.
 fn alone() -> Plan {
     Plan::new(&["a"]).set("heartbeat_interval", "200ms")
 }
@@ -34,7 +34,7 @@ fn start_primary(lab: &Lab) {
     lab.role("a", "primary");
 }
 
-/// A number that a script has left in a file.
+/// Waits for a number that a script writes to a file.
 fn number(lab: &Lab, name: &str) -> i32 {
     let path = lab.node_dir("a").join(name);
     wait_some(&format!("{name} is written"), || fs::read_to_string(&path).ok()?.trim().parse().ok())
@@ -63,7 +63,7 @@ fn with_own_scripts(lab: &Lab, names: &[&str]) {
 
 #[test]
 fn a_script_that_cannot_be_started_is_named_with_the_reason_and_what_to_do() {
-    // What each is, and what the log says of it behind its path.
+    // Each case, with the text that the log shows after the script's path.
     let cases = [
         ("missing", "No such file or directory (os error 2); does it exist?"),
         ("dangling", "No such file or directory (os error 2); does it exist?"),
@@ -93,7 +93,8 @@ fn a_script_that_cannot_be_started_is_named_with_the_reason_and_what_to_do() {
     replace(&path("empty"), "", 0o755);
     start_primary(&lab);
 
-    // It was never seen to run: another node may have more luck. Nobody can say that it does not run here.
+    // The resource was never seen running, so the node gives up in favour of another. It cannot confirm that the
+    // resource is stopped.
     let gave_up = || lab.status("a").iter().filter(|block| block.role == "secondary").count() == names.len();
     wait_for("all have given up", gave_up);
     let failed = || lab.status("a").iter().all(|block| block.state.as_deref() == Some("failed"));
@@ -105,7 +106,7 @@ fn a_script_that_cannot_be_started_is_named_with_the_reason_and_what_to_do() {
     }
     assert!(lab.is_up("a"));
 
-    // Once it can be started, all is well again.
+    // The resources recover once their scripts can be started.
     fs::remove_file(path("dangling")).unwrap();
     fs::remove_dir(path("directory")).unwrap();
     let script = fs::read_to_string(lab.script("a")).unwrap();
@@ -126,7 +127,8 @@ fn a_script_that_vanishes_while_its_resource_runs_costs_the_service_nothing() {
         "a",
         "[ERROR] [res] the script cannot be asked: the resource ran when it last answered and is left as it is",
     );
-    // Longer than it takes to give up, and to take over: nobody may do either while it runs and cannot be stopped.
+    // Wait long enough for giving up and for a takeover. Neither may happen while the resource runs and cannot be
+    // stopped.
     wait_for("the watchdog complains", || lab.res("w").complaints > 4);
     assert_eq!((lab.res("a").role.as_str(), lab.res("b").role.as_str()), ("primary", "secondary"));
     assert_eq!((lab.res("a").state.as_deref(), lab.res("a").attempts), (Some("unknown"), Some(0)));
@@ -145,8 +147,8 @@ fn a_secondary_whose_script_cannot_be_started_does_not_cry_wolf_and_goes_on() {
     lab.run_standard();
     lab.wait_status("b", "secondary", "stopped");
     let script = fs::read_to_string(lab.script("b")).unwrap();
-    // A shell that was started just before this opens it only now, and says that the resource is stopped. Of a file that is gone it would
-    // say that it does not know.
+    // Replace the script instead of removing it. A shell started just before may open it only now, and then reports
+    // "stopped". With a missing file it would report "unknown".
     replace(&lab.script("b"), "#!/no/such/interpreter\nexit 1\n", 0o755);
     lab.wait_status("b", "secondary", "unknown");
     logged(&lab, "b", "[WARNING] [res] status: could not be started: ");
@@ -170,13 +172,13 @@ fn a_script_that_is_replaced_while_it_runs_ends_as_it_began_and_the_next_call_is
     assert_eq!((lab.count("a", "end start"), lab.count("a", "new start"), lab.running("a")), (1, 0, 1));
 }
 
-// Scripts that do not end, or not alone
+// Scripts that hang or leave processes behind
 
 #[test]
 fn every_hook_that_hangs_and_ignores_term_is_ended_at_its_limit_and_said_so() {
     let limits = "start_timeout 1\nstop_timeout 1\nstatus_timeout 1\nhook_timeout 1";
     let events = ["role", "start", "connect", "status", "stop"];
-    // Of each resource the event hangs that it is named after.
+    // For each resource, the hook with the same name hangs.
     let lab = pair().set("attempts", "1000").in_resource(limits).resources(events.map(str::to_owned)).loopback();
     for event in events {
         lab.before("a", event, "[ $name = $event ] && { trap '' TERM; log hung; while :; do sleep 0.05; done; }");
@@ -193,7 +195,8 @@ fn every_hook_that_hangs_and_ignores_term_is_ended_at_its_limit_and_said_so() {
     lab.role("a", "primary");
     wait_for("the start that hangs is an attempt under way", || state("start") == "starting");
     ["role", "connect", "start", "status"].into_iter().for_each(ended);
-    // A status without an answer is unknown, and start is tried; what only takes note changes nothing.
+    // A `status` timeout makes the state unknown, so `start` is tried. A notification hook that times out changes
+    // nothing.
     logged(&lab, "a", "[INFO] [status] state changed from unknown to starting");
     lab.wait_call("a", "up status", 1);
     for name in ["role", "connect", "stop"] {
@@ -214,7 +217,7 @@ fn every_hook_that_hangs_and_ignores_term_is_ended_at_its_limit_and_said_so() {
 #[test]
 fn a_child_that_outlives_a_hook_that_was_ended_is_ended_before_the_next_hook_begins() {
     let lab = alone().in_resource("start_timeout 500ms").loopback();
-    // The script itself obeys TERM at once; its child does not, and would start the service behind everybody's back.
+    // The script exits on SIGTERM, but its child ignores it and could start the service unnoticed.
     let late = "(trap '' TERM; sleep 1000) & echo $! >$dir/child; sleep 1000";
     lab.before("a", "start", late);
     start_primary(&lab);
@@ -238,12 +241,13 @@ fn a_start_that_is_cut_short_starts_nothing_behind_the_stop() {
     start_primary(&lab);
     lab.wait_call("a", "hung", 1);
     lab.as_usual("a", "start");
-    // Its primary is asked to end: `stop` does not wait for the start, and must come after all of it.
+    // End the primary role. `stop` does not wait for `start` to finish, but must run after all of its processes are
+    // gone.
     lab.role("a", "secondary");
     let child = number(&lab, "child");
     wait_for("all of the start has ended", || !process::alive(child));
     lab.wait_status("a", "secondary", "stopped");
-    // Or it was killed before it could say a word, on a machine that is busy.
+    // On a busy machine the child may be killed before it logs anything, which also passes.
     let calls = lab.calls("a");
     let at = |call: &str| calls.iter().position(|have| have == call);
     assert!(at("late") < at("stop res"), "what was left of the start came behind the stop: {calls:?}");
@@ -252,7 +256,7 @@ fn a_start_that_is_cut_short_starts_nothing_behind_the_stop() {
 
 #[test]
 fn what_a_start_that_is_cut_short_has_left_unknown_to_the_stop_is_killed() {
-    // Time to look for it within the stop, on a busy machine as well.
+    // Leave enough time to search for leftover processes during the stop, even on a busy machine.
     let lab = alone().in_resource("stop_timeout 10").loopback();
     let unknown = "setsid sleep 100000 </dev/null >/dev/null 2>&1 & echo $! >$dir/service; log hung; sleep 1000";
     lab.before("a", "start", unknown);
@@ -272,9 +276,10 @@ fn what_a_start_that_is_cut_short_has_left_unknown_to_the_stop_is_killed() {
     );
 }
 
-/// The same where `stop` does not end well, but `status` finds nothing on record: another node may start it then.
+/// Checks that the leftovers of an aborted `start` are killed even if `stop` fails. `status` then reports "stopped",
+/// which lets another node start the resource.
 fn gone_before_another_node_starts(stop: &str) {
-    // Whoever gets the free votes first, b has them in the end: a hears as well that they are free.
+    // Give b the better priority, so that it ends up with the lease even if a wins the free votes first.
     let plan = Plan::new(&["a", "b", "w"]).priority("a", 5).priority("b", 1);
     let lab = plan.lease().set("lease", "5").set("stop_timeout", "2").loopback();
     let unknown = "setsid sleep 100000 </dev/null >/dev/null 2>&1 & echo $! >$dir/service; log hung; sleep 1000";
@@ -284,7 +289,7 @@ fn gone_before_another_node_starts(stop: &str) {
     lab.standard_roles();
     lab.wait_call("a", "hung", 1);
     let service = number(&lab, "service");
-    // A process that has ended has no program any more, even when nobody has waited for it.
+    // An exited process has no `exe` link, even before it is reaped.
     lab.before("b", "start", &format!("[ -e /proc/{service}/exe ] && log beside"));
     lab.as_usual("a", "start");
     lab.role("a", "secondary");
@@ -329,7 +334,7 @@ fn a_hook_that_stands_still_is_ended_by_kill_at_its_limit() {
     lab.before("a", "start", "echo $$ >$dir/hook; sleep 1000");
     start_primary(&lab);
     let hook = number(&lab, "hook");
-    // A stopped process takes note of TERM only when it goes on.
+    // A stopped process handles SIGTERM only when it continues.
     process::freeze(hook);
     lab.as_usual("a", "start");
     wait_for("it is killed", || !process::alive(hook));
@@ -344,7 +349,7 @@ fn a_child_that_outlives_its_hook_and_holds_its_output_is_left_alone_and_heard()
                    sleep 1000) & echo $! >$dir/child";
     lab.before("a", "start", service);
     start_primary(&lab);
-    // The hook is over when its process is, whoever holds its output.
+    // A hook is finished when its process exits, even if a child holds its output open.
     lab.wait_status("a", "primary", "run");
     let child = number(&lab, "child");
     let calls = lab.count("a", "status res");
@@ -362,7 +367,7 @@ fn children_of_every_call_that_hold_its_output_do_not_use_up_the_descriptors() {
     lab.wait_status("a", "primary", "run");
     lab.wait_call("a", "status res", 60);
     let worker = lab.worker("a", PRIMARY).unwrap();
-    // While a call begins there are some more for a moment.
+    // A few more descriptors are open briefly while a hook starts.
     wait_for("less than 50 descriptors are open after 60 calls", || process::descriptors(worker).len() < 50);
     logged(
         &lab,
@@ -373,11 +378,11 @@ fn children_of_every_call_that_hold_its_output_do_not_use_up_the_descriptors() {
     assert_eq!((lab.count("a", "start res"), lab.running("a")), (1, 1));
 }
 
-// Scripts that talk
+// Scripts that print output
 
 #[test]
 fn a_hundred_megabytes_of_output_cost_no_heartbeat_no_memory_and_no_log() {
-    // A heartbeat is missed after two seconds; the call itself may take long.
+    // A heartbeat counts as missed after two seconds, but the hook itself may take long.
     let lab = pair().set("heartbeat_interval", "1").in_resource("status_timeout 60").loopback();
     lab.run_standard();
     let worker = lab.worker("a", PRIMARY).unwrap();
@@ -387,7 +392,7 @@ fn a_hundred_megabytes_of_output_cost_no_heartbeat_no_memory_and_no_log() {
         line.trim().trim_end_matches(" kB").parse().unwrap()
     };
     let before = memory();
-    // Half of it in lines, half of it in one line; and one call is enough.
+    // Half of the output is in short lines and half in one long line. Only one run prints it.
     let flood = "[ -e $dir/told ] && exit 0; : >$dir/told; yes 'all work and no play' | head -c 50000000; \
                  head -c 50000000 /dev/zero | tr '\\0' x; log end status";
     lab.before("a", "status", flood);
@@ -452,14 +457,14 @@ fn a_hook_that_dies_by_a_signal_is_said_so_and_means_no_success() {
     lab.wait_status("a", "primary", "run");
     assert_eq!(lab.count("a", "start res"), 2);
 
-    // No answer of `status`: unknown, and start is tried, which finds that it runs.
+    // A killed `status` makes the state unknown. `start` is then tried and finds the resource running.
     lab.before("a", "status", &die.replace("$sig", "KILL"));
     logged(&lab, "a", "[WARNING] [res] status: ended by signal 9");
     logged(&lab, "a", "state changed from run to unknown");
     lab.wait_status("a", "primary", "run");
     assert_eq!(lab.count("a", "up res"), 1, "the resource was not started a second time");
 
-    // A stop that dies has not stopped: it is tried again.
+    // A killed `stop` counts as failed and is retried.
     lab.before("a", "stop", &die.replace("$sig", "TERM"));
     lab.role("a", "secondary");
     logged(&lab, "a", "[WARNING] [res] stop: ended by signal 15");
@@ -487,9 +492,9 @@ fn calls_of_status_that_are_killed_leave_the_service_running() {
     assert_eq!(lab.res("b").role, "secondary");
 }
 
-// What a script finds
+// The environment of a script
 
-/// What `env`, `umask`, `ulimit` and `/proc` say inside a hook of a daemon that was started by `wrapper`.
+/// The environment, umask, limits and signal state inside a hook, for a daemon started through `wrapper`.
 fn inside_a_hook(wrapper: &[&str]) -> (Lab, String) {
     let lab = alone().loopback();
     let look = "{ echo umask $(umask); echo soft $(ulimit -Sn) hard $(ulimit -Hn); echo directory $(pwd); \
@@ -518,7 +523,7 @@ fn a_hook_has_the_limits_the_umask_and_the_directory_that_the_daemon_was_started
 
 #[test]
 fn a_hook_has_the_environment_of_the_daemon_and_variables_of_its_own() {
-    // Those of another hook that started the daemon are not mixed with them.
+    // If the daemon was started by another hook, that hook's variables are replaced.
     let clean = "exec env -i PATH=/usr/bin:/bin $0=\"$HASTMON_LAB\" GREETING=hello HASTMON_RESOURCE=other HASTMON_REASON=no \"$@\"";
     let wrapper = ["sh", "-c", clean, process::MARK];
     let (lab, inside) = inside_a_hook(&wrapper);
@@ -530,7 +535,7 @@ fn a_hook_has_the_environment_of_the_daemon_and_variables_of_its_own() {
         .collect();
     names.sort_unstable();
     names.dedup();
-    // The shell adds its own.
+    // Ignore the variables that the shell adds.
     names.retain(|name| !matches!(*name, "PWD" | "OLDPWD" | "SHLVL" | "_"));
     let mark = process::MARK;
     let mut expected = vec![
@@ -554,13 +559,13 @@ fn a_hook_has_the_environment_of_the_daemon_and_variables_of_its_own() {
 
 #[test]
 fn a_hook_ignores_and_blocks_no_signal_whatever_the_daemon_was_started_with() {
-    // As `nohup`, a shell that starts something behind `&`, and a parent that does not wait for its children do.
+    // `nohup`, a shell's `&`, and a parent that does not reap its children all leave signals ignored like this.
     let wrapper = ["env", "--ignore-signal=HUP,INT,QUIT,USR1,PIPE,CHLD", "--block-signal=USR2,WINCH"];
     let (lab, inside) = inside_a_hook(&wrapper);
     for name in ["SigBlk:", "SigIgn:"] {
         let line = inside.lines().find(|line| line.starts_with(name)).unwrap();
         let mask = u64::from_str_radix(line.trim_start_matches(name).trim(), 16).unwrap();
-        // The C library has some above 31 for itself. The shell blocks CHLD for moments of its own.
+        // The C library reserves some signals above 31, and the shell briefly blocks SIGCHLD.
         let ours = mask & 0x7fff_ffff & !(1 << (Signal::CHILD.as_raw() - 1));
         assert_eq!(ours, 0, "{line} in a hook");
     }

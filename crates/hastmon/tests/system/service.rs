@@ -1,4 +1,5 @@
-//! The daemon under a service manager: what that hears of it, and that nothing else speaks in the daemon's name.
+//! Tests of the daemon under a service manager: the notifications that it sends, and that hooks cannot send any in its
+//! name.
 
 use std::fs;
 use std::os::unix::net::UnixDatagram;

@@ -1,4 +1,4 @@
-//! The end of a daemon: what it stops, in what time, what its peers see of it, and that it leaves nothing behind.
+//! Tests of daemon shutdown: what is stopped, how long that takes, what the peers see, and that nothing is left behind.
 
 use std::fs;
 use std::time::Duration;
@@ -10,29 +10,29 @@ use crate::support::plan::Plan;
 use crate::support::process;
 use crate::support::time::{now_ns, seconds, stays, wait_for, wait_some};
 
-/// A hook that runs until it is told to end, together with a child, and says so.
+/// A hook with a child that runs until it gets SIGTERM, and logs that.
 const HANGS: &str = "trap 'log terminated; exit 1' TERM; log hung; sleep 1000 & wait";
 
-/// What the end of a daemon leaves in its directory: the laboratory's own files, and nothing else.
+/// Asserts that a stopped daemon has left only the lab's own files in its directory.
 #[track_caller]
 fn assert_clean(lab: &Lab, node: &str) {
     let theirs = ["run", "before", "res.sh", "log"];
     let entries = fs::read_dir(lab.node_dir(node)).unwrap().map(|entry| entry.unwrap().file_name());
     let names: Vec<String> = entries.map(|name| name.to_string_lossy().into_owned()).collect();
-    // What workers have told when there was no daemon is for the history of the next one.
+    // Events that workers recorded without a daemon are kept for the next daemon's history.
     let is_kept = |name: &str| theirs.contains(&name) || name.ends_with("~alone");
     let left: Vec<&String> = names.iter().filter(|name| !is_kept(name)).collect();
     assert!(left.is_empty(), "left on {node}: {left:?}");
 }
 
-/// Tells a daemon to end, and waits for it: exit code and seconds.
+/// Stops a daemon and returns its exit code and the seconds that took.
 fn stop(lab: &Lab, node: &str) -> (i32, f64) {
     let start = now_ns();
     let code = lab.stop(node);
     (code, seconds(now_ns() - start))
 }
 
-/// When something was done first on a node.
+/// The time of the first occurrence of an event on a node.
 fn first(lab: &Lab, node: &str, call: &str) -> u64 {
     wait_some(&format!("`{call}` on {node}"), || {
         lab.events().into_iter().find(|event| event.node == node && event.call() == call).map(|event| event.at_ns)
@@ -48,7 +48,7 @@ fn an_end_stops_what_runs_and_leaves_no_file_and_no_process() {
         assert!(lab.pidfile(node).exists() && lab.control_socket(node).exists());
         lab.signal(node, signal);
         assert_eq!(lab.ended(node), 0);
-        // At once, not after a while.
+        // No process may be left at the moment the daemon exits.
         assert_eq!(lab.everything(node), [0; 0], "{node}");
         assert_clean(&lab, node);
     }
@@ -60,7 +60,7 @@ fn the_other_side_sees_the_end_of_a_connection_at_once_and_not_by_silence() {
     // Silence would be noticed after 20 s.
     let lab = Plan::new(&["a", "b"]).set("heartbeat_interval", "10").set("timeout", "30").loopback();
     lab.run_standard();
-    // The script takes note after the connection is closed.
+    // The `disconnect` hook runs after the connection is closed.
     ["a", "b"].iter().for_each(|node| lab.before(node, "disconnect", "trap 'log noted' EXIT; sleep 3"));
     assert_eq!(lab.stop("b"), 0);
     assert!(first(&lab, "a", "disconnect res") < first(&lab, "b", "noted"));
@@ -74,7 +74,7 @@ fn the_other_side_sees_the_end_of_a_connection_at_once_and_not_by_silence() {
     assert!(seen < lab.wait_after(start, "a", "noted"), "{:.2} s after the resource's end", seconds(seen - down));
 }
 
-/// A cluster whose node a takes longer to stop than b bears silence and complaints.
+/// A cluster in which a takes longer to stop than b tolerates silence and complaints.
 fn slow_to_stop() -> Lab {
     let lab = Plan::new(&["a", "b", "w"]).set("complaint_count", "2").in_resource("stop_timeout 10").loopback();
     lab.before("a", "stop", "sleep 5");
@@ -82,7 +82,7 @@ fn slow_to_stop() -> Lab {
     lab
 }
 
-/// That it is started again, and only after it has ended on a.
+/// Asserts that the resource is started again, and only after it has stopped on a.
 fn taken_over_in_time(lab: &Lab) {
     wait_for("it is started a second time", || lab.events().iter().filter(|event| event.what == "up").count() == 2);
     let calls: Vec<String> = lab.events().iter().map(|event| event.what.clone()).collect();
@@ -123,22 +123,22 @@ fn a_second_signal_ends_the_daemon_at_once_and_the_workers_do_the_rest() {
     assert!(lab.is_up("a"));
     let (code, took) = stop(&lab, "a");
     assert_eq!(code, 0);
-    // The `stop` would have gone on for its stop_timeout, 30 s.
+    // The daemon must not have waited for the hanging `stop`.
     assert!(took < 15.0, "it took {took:.1} s");
     assert_eq!(lab.running("a"), 1, "its worker is not done yet");
     assert!(!lab.pidfile("a").exists() && !lab.control_socket("a").exists());
-    // The next one can start at once; its worker waits, and says what for.
+    // The next daemon can start at once. Its worker waits for the old one and logs why.
     lab.start("a");
     lab.role("a", "primary");
     wait_for("it is said", || lab.log_text("a").contains("MAY STILL RUN"));
     stays(Duration::from_secs(1), "the resource is still being stopped", || lab.count("a", "up res") == 1);
     fs::write(lab.node_dir("a").join("go-on"), "").unwrap();
     lab.wait_call("a", "down res", 1);
-    // Not in the middle of `start`: a script that is cut short there may leave what `stop` does not find.
+    // Wait until `start` has finished, because an aborted `start` may leave processes that `stop` does not find.
     lab.wait_status("a", "primary", "run");
     assert_eq!(lab.count("a", "up res"), 2);
     fs::remove_file(lab.node_dir("a").join("go-on")).unwrap();
-    // Once more, to see that nothing is left when the workers have ended on their own.
+    // Repeat, to check that nothing is left after the workers have exited by themselves.
     lab.signal("a", Signal::INT);
     lab.wait_call("a", "stopping", 2);
     lab.signal("a", Signal::TERM);
@@ -158,7 +158,7 @@ fn a_start_that_hangs_does_not_hold_up_the_end() {
     lab.wait_call("a", "hung", 1);
     let (code, took) = stop(&lab, "a");
     assert_eq!((code, lab.count("a", "terminated"), lab.count("a", "stop res")), (0, 1, 1));
-    // TERM, and KILL after 2 s at the latest; not its start_timeout.
+    // The hook gets SIGTERM, and SIGKILL at most 2 s later. Shutdown does not wait for `start_timeout`.
     assert!(took < 20.0, "it took {took:.1} s");
     wait_for("nothing is left", || lab.everything("a").is_empty());
     assert_clean(&lab, "a");
@@ -172,12 +172,11 @@ fn a_stop_that_hangs_ends_in_a_bounded_time_with_a_loud_word() {
     lab.may_overlap();
     let (code, took) = stop(&lab, "a");
     assert_eq!(code, 1, "it is a failure for systemd, too");
-    // Three times stop_timeout and a status; each hook is told to end and obeys.
-    // And not stop_timeout as it is without being set, 30 s.
+    // Three attempts, each of the configured `stop_timeout` plus a `status`. Each hook exits on SIGTERM.
     assert!(took < 25.0, "it took {took:.1} s");
     assert_eq!(lab.count("a", "terminated"), 3);
     assert!(lab.log_text("a").contains("MAY STILL RUN"), "{}", lab.log_text("a"));
-    // By this the next daemon finds what may still run.
+    // This file lets the next daemon find what may still run.
     fs::remove_file(lab.node_dir("a").join("pid.res~call")).unwrap();
     assert_clean(&lab, "a");
 }
@@ -239,7 +238,7 @@ fn an_end_in_the_middle_of_a_change_of_role_waits_for_no_script_that_only_takes_
 
 #[test]
 fn a_worker_that_is_killed_while_it_stops_is_followed_by_one_that_does() {
-    // Without a lease nothing but many complaints keeps b from taking over meanwhile.
+    // Without a lease, only a high `complaint_count` keeps b from taking over in the meantime.
     let lab = Plan::new(&["a", "b", "w"]).in_resource("stop_timeout 3").set("complaint_count", "300").loopback();
     lab.run_standard();
     lab.before("a", "stop", "[ -e $dir/tried ] || { : >$dir/tried; log hung; exec sleep 1000; }");

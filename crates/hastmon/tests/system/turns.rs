@@ -1,4 +1,4 @@
-//! Many resources that are to be started on one node: so many at a time, the heaviest first.
+//! Tests of the start queue: a node starts a limited number of resources at a time, highest weight first.
 
 use std::fs;
 
@@ -11,12 +11,13 @@ use crate::support::time::wait_for;
 const MANY: usize = 12;
 const AT_ONCE: usize = 2;
 
-/// Two of each weight, in no order.
+/// The weight of a resource. Each weight occurs twice, in scrambled order.
 fn weight(at: usize) -> usize {
     at * 7 % MANY / 2
 }
 
-/// Nodes `a`, `b` and `w` with resources `r0` and so on, each of which takes its time to start; `a` is told to run them, and `b` stands by.
+/// A cluster of `a`, `b` and `w` with resources `r0` and so on. `a` is primary and `b` is secondary. Each start on `a`
+/// takes `start` seconds.
 fn cluster(start: f64) -> Lab {
     let names = (0..MANY).map(|at| format!("r{at}"));
     let plan = Plan::new(&["a", "b", "w"]).lease().set("lease", "10").set("stop_timeout", "5");
@@ -29,13 +30,13 @@ fn cluster(start: f64) -> Lab {
     lab.before("a", "start", &format!("sleep {start}"));
     lab.before("b", "start", "sleep 0.3");
     lab.start_all();
-    // A secondary that stands by for long without a primary takes over.
+    // Set the primary first, because a secondary that waits too long without one takes over.
     lab.role("a", "primary");
     lab.role("b", "secondary");
     lab
 }
 
-/// The resources of a node in the order in which they were started; at no moment were more of them being started than have a turn.
+/// The resources of a node in start order. Asserts that there were never more concurrent starts than start slots.
 fn started(lab: &Lab, node: &str) -> Vec<String> {
     let (mut order, mut under_way) = (Vec::new(), 0);
     for event in lab.events().iter().filter(|event| event.node == node) {
@@ -64,7 +65,7 @@ fn no_more_than_max_hooks_are_started_at_once_and_in_the_order_of_their_weights(
     expected.sort_by_key(|at| (std::cmp::Reverse(weight(*at)), *at));
     for (place, name) in order.iter().enumerate() {
         let rank = expected.iter().position(|at| *name == format!("r{at}")).unwrap();
-        // Those that are on their way at the same time may overtake each other.
+        // Resources that start concurrently may overtake each other.
         assert!(rank < place + AT_ONCE, "{name} was number {place}: {order:?}");
     }
     assert_eq!(order.len(), MANY, "{order:?}");
@@ -85,7 +86,8 @@ fn a_failover_of_all_takes_turns_and_is_complete() {
 
 #[test]
 fn what_waits_for_its_turn_where_it_is_to_be_primary_is_not_taken_over() {
-    // In turns of two they take twelve seconds and more: enough for many complaints, and longer than the lease.
+    // Two at a time, the starts take at least twelve seconds. That is longer than the lease and enough for many
+    // complaints.
     let lab = cluster(2.0);
     lab.role("w", "watchdog");
     wait_for("all run", || lab.running("a") == MANY);

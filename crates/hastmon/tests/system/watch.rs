@@ -1,4 +1,5 @@
-//! `hastmonctl watch` on a terminal, with real daemons: what it shows, what it does, and how it leaves the terminal.
+//! Tests of `hastmonctl watch` on a terminal with real daemons: what it shows, its key commands, and that it restores
+//! the terminal.
 
 use std::process::Command;
 
@@ -35,7 +36,7 @@ fn watch(lab: &Lab, node: &str) -> Terminal {
     Terminal::run(&command(lab, node), 80, 24)
 }
 
-/// Whether a line of the screen has these words first, marks left out.
+/// Whether a line of the screen begins with these words, ignoring the selection and warning marks.
 fn has_row(screen: &str, words: &[&str]) -> bool {
     screen.lines().any(|line| {
         let line = line.trim_start_matches(['>', '!', ' ']);
@@ -57,7 +58,7 @@ fn it_shows_what_runs_and_who_is_connected_and_follows_a_switchover() {
     wait_row(&terminal, &["w", "watchdog", "run", "connected"]);
     let screen = terminal.wait_text("3/3");
     assert!(screen.starts_with("1 of 1 resource runs"), "{screen}");
-    // A screen may be seen while it is being drawn.
+    // Wait for the text, because the screen may be only partly drawn.
     terminal.wait_text("[res] role changed from init to primary");
     assert_eq!(lab.ctl("a", &["switchover", "res", "b"]).code, 0);
     wait_row(&terminal, &["res", "secondary", "stopped", "b"]);
@@ -209,7 +210,7 @@ fn without_a_history_it_shows_the_rest_and_says_so_in_colours_or_without() {
     let nowhere = format!("statedir {}\non a {{", lab.dir().join("nothing").display());
     lab.write_config(&lab.standard_config().replacen("on a {", &nowhere, 1));
     lab.start("a");
-    // Alone, it gets no votes.
+    // The other nodes are not running, so a gets no quorum.
     lab.role("a", "primary");
     for (no_color, is_coloured) in [("", true), ("1", false)] {
         let mut command = Command::new(lab::hastmonctl());
@@ -235,7 +236,7 @@ fn without_a_terminal_it_says_what_else_there_is() {
     assert!(!terminal.bytes().contains('\u{1b}'));
 }
 
-/// The picture of the README: `cargo test -p hastmon --test system watch::picture -- --ignored` makes docs/watch.svg anew.
+/// Generates the README's picture, docs/watch.svg: `cargo test -p hastmon --test system watch::picture -- --ignored`.
 #[test]
 #[ignore = "it draws the picture of the README, after a real failover"]
 fn picture() {

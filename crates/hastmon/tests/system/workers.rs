@@ -1,4 +1,4 @@
-//! A process for each resource: its title, its life, and that nothing is left of it.
+//! Tests of the worker process of each resource: its title, its life cycle, and that it leaves nothing behind.
 
 use std::time::Duration;
 
@@ -67,7 +67,7 @@ fn a_worker_that_is_killed_comes_back_after_a_second_and_leaves_the_resource_run
     assert_eq!(lab.res("b").role, "secondary");
 }
 
-/// Four changes of role, back to init.
+/// Cycles through the four roles, ending in `init`.
 fn round_of_roles(lab: &Lab) {
     for role in ["primary", "secondary", "watchdog", "init"] {
         lab.role("a", role);
@@ -80,7 +80,7 @@ fn round_of_roles(lab: &Lab) {
     }
 }
 
-/// The descriptors of a's daemon when no caller is being answered: when they are the same for a while.
+/// The descriptors of a's daemon once they have stopped changing, so that no client is being served.
 fn settled(lab: &Lab) -> Vec<(i32, String)> {
     wait_some("the descriptors are settled", || {
         let first = process::descriptors(lab.pid("a"));
@@ -89,7 +89,7 @@ fn settled(lab: &Lab) -> Vec<(i32, String)> {
     })
 }
 
-/// What descriptors are, such as `socket`, each as often as there are.
+/// The sorted kinds of the descriptors, such as `socket`, with one entry per descriptor.
 fn kinds(descriptors: &[(i32, String)]) -> Vec<&str> {
     let mut kinds: Vec<&str> = descriptors.iter().filter_map(|(_, target)| target.split(':').next()).collect();
     kinds.sort_unstable();
@@ -147,7 +147,7 @@ fn when_what_starts_workers_dies_or_hangs_they_go_on_and_another_one_starts_the_
         lab.wait_status("a", "primary", "run");
         let new = lab.worker("a", FORKER).unwrap();
         assert!(new != forker && !process::alive(forker) && !process::alive(primary));
-        // The old worker has said how it ends, though nobody could tell any more how it did.
+        // The old worker reported its exit reason itself, although its exit status was lost with the fork server.
         let log = lab.log_text("a");
         assert!(log.contains("the process that starts workers"), "{log}");
         assert!(!log.contains("starting a new one"), "{log}");
@@ -188,8 +188,8 @@ fn nothing_is_left_when_a_daemon_was_killed() {
     }
 }
 
-/// Kills a node's daemon while its workers are stopped, so that they find a heartbeat's worth of work and their daemon's end
-/// at once. The system itself makes them go on, and hangs up on them, as on all that is stopped when its parent dies.
+/// Kills a node's daemon while its workers are suspended, so that they find both pending work and their daemon's death
+/// when they continue. The kernel sends SIGHUP and SIGCONT to suspended processes whose parent dies.
 fn kill_behind_the_workers_backs(lab: &Lab, node: &str, meanwhile: impl FnOnce()) {
     let workers = lab.started(node);
     workers.iter().for_each(|worker| process::signal(*worker, Signal::STOP));
@@ -217,8 +217,8 @@ fn workers_that_have_something_to_say_to_a_daemon_that_is_gone_end_all_the_same(
     let lab = Plan::new(&["a", "b"]).resources(SIX.map(str::to_owned)).loopback();
     lab.run_standard();
     wait_for("all run", || lab.running("a") == SIX.len());
-    // When they go on, most of them have an exit of `status` that changes the state, and a daemon that is gone: which of
-    // the two they see first must not matter.
+    // When the workers continue, most find both a `status` result that changes the state and a dead daemon. The order
+    // in which they handle the two must not matter.
     lab.before("a", "status", "sleep 0.7");
     let calls = lab.calls("a").len();
     wait_for("status takes its time", || lab.calls("a").len() > calls + SIX.len());
@@ -231,7 +231,7 @@ fn a_daemon_and_its_worker_killed_at_once_leave_a_house_that_the_next_one_puts_i
     let lab = Plan::new(&["a", "b"]).loopback();
     lab.run_standard();
     let worker = lab.worker("a", "hastmon: res (primary)").unwrap();
-    // The daemon is stopped first, so that it cannot do anything about its worker's end.
+    // Suspend the daemon first, so that it cannot react to its worker's death.
     lab.signal("a", Signal::STOP);
     process::signal(worker, Signal::KILL);
     lab.kill("a");

@@ -1,5 +1,6 @@
-//! Interfaces and addresses of FreeBSD, by its `ifconfig`. The kernel itself announces an address that is added; it tells nobody how long one has been
-//! there, and lets nobody but itself ask for others that have it: it says so in its log, and of IPv6 in the list.
+//! Interfaces and addresses on FreeBSD, through `ifconfig`. The kernel announces a new address itself. It does not
+//! report an address's age, and only the kernel can probe for duplicates; it reports them in its log and, for IPv6, in
+//! the interface list.
 
 use std::io;
 use std::net::IpAddr;
@@ -10,8 +11,8 @@ use rustix::event::{Timespec, poll};
 use super::link::{Held, Link};
 use super::listing::{self, Inet};
 
-/// Looks whether the kernel still asks for other hosts with a new IPv6 address, and the time between them: it takes one second, and up to one more
-/// before it begins.
+/// How many times to poll for the end of duplicate address detection of a new IPv6 address. Detection takes one second,
+/// and up to one more before it begins.
 const LOOKS: usize = 30;
 const BETWEEN_LOOKS: Timespec = Timespec { tv_sec: 0, tv_nsec: 100_000_000 };
 
@@ -46,7 +47,7 @@ fn held(inet: &Inet) -> Held {
     }
 }
 
-/// Adds an address. Returns when the kernel uses it.
+/// Adds an address, and waits a limited time until the kernel uses it.
 pub(super) fn add(link: &Link, ip: IpAddr, prefix: u8) -> io::Result<()> {
     let address = scoped(link, ip);
     let with_prefix = format!("{address}/{prefix}");
@@ -67,22 +68,22 @@ pub(super) fn add(link: &Link, ip: IpAddr, prefix: u8) -> io::Result<()> {
     Ok(())
 }
 
-/// Takes an address away, and no other one.
+/// Removes this address and no other.
 pub(super) fn remove(link: &Link, held: &Held) -> io::Result<()> {
     ifconfig(&[&link.name, family(held.ip), &scoped(link, held.ip), "-alias"]).map(drop)
 }
 
-/// The kernel has done it.
+/// Does nothing: the kernel has already announced the address.
 pub(super) fn announce(_link: &Link, _ip: IpAddr) -> io::Result<()> {
     Ok(())
 }
 
-/// Nobody can ask.
+/// Always `None`: only the kernel can probe for duplicates.
 pub(super) fn other_holder(_links: &[Link], _link: &Link, _ip: IpAddr) -> io::Result<Option<String>> {
     Ok(None)
 }
 
-/// `ifconfig` says what is not permitted.
+/// Does nothing: `ifconfig` reports missing permissions itself.
 pub(super) fn check_permission() -> Result<(), String> {
     Ok(())
 }
@@ -95,7 +96,7 @@ fn family(ip: IpAddr) -> &'static str {
     if ip.is_ipv4() { "inet" } else { "inet6" }
 }
 
-/// A link-local address is one of its interface.
+/// Formats an address, with the interface as its scope if it is link-local.
 fn scoped(link: &Link, ip: IpAddr) -> String {
     match ip {
         IpAddr::V6(ip) if ip.is_unicast_link_local() => format!("{ip}%{}", link.name),
@@ -104,7 +105,7 @@ fn scoped(link: &Link, ip: IpAddr) -> String {
 }
 
 fn ifconfig(arguments: &[&str]) -> io::Result<String> {
-    // With this variable, users have the list in another form.
+    // This variable would change the output format.
     let output = Command::new("/sbin/ifconfig").args(arguments).env_remove("IFCONFIG_FORMAT").output()?;
     if output.status.success() {
         return Ok(String::from_utf8_lossy(&output.stdout).into_owned());

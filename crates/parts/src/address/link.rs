@@ -1,4 +1,4 @@
-//! What a system tells of its interfaces and their addresses.
+//! Network interfaces and their addresses, as the system reports them.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -11,12 +11,12 @@ use nix::sys::socket::LinkAddr;
 /// An interface.
 pub(super) struct Link {
     pub(super) name: String,
-    /// Somebody has switched it on.
+    /// The interface is administratively up.
     pub(super) is_up: bool,
-    /// There is something at the other end.
+    /// The interface has a carrier.
     pub(super) has_carrier: bool,
     pub(super) is_loopback: bool,
-    /// Its addresses of the family that was asked for.
+    /// The interface's addresses of the requested family.
     pub(super) held: Vec<Held>,
     /// A tunnel or another link with a single peer. Its carrier says nothing about the network below it.
     pub(super) is_point_to_point: bool,
@@ -32,7 +32,7 @@ pub(super) struct Link {
 }
 
 impl Link {
-    /// Why nothing gets through.
+    /// Why the interface cannot carry traffic, if it cannot.
     pub(super) fn trouble(&self) -> Option<String> {
         let name = &self.name;
         if !self.is_up {
@@ -44,21 +44,21 @@ impl Link {
     }
 }
 
-/// An address of an interface.
+/// An address that is assigned to an interface.
 pub(super) struct Held {
     pub(super) ip: IpAddr,
     pub(super) prefix: u8,
-    /// Another host had it when it was added, and the system does not use it.
+    /// Another host had the address when it was added, so the system does not use it.
     pub(super) is_duplicate: bool,
-    /// The system is still asking whether another host has it.
+    /// Duplicate address detection is still in progress.
     pub(super) is_tentative: bool,
-    /// It ends by itself unless somebody renews it: from DHCP or a router.
+    /// The address expires unless it is renewed: it came from DHCP or a router.
     pub(super) is_leased: bool,
-    /// Whether hastmon has added it, where the system can tell.
+    /// Whether hastmon added the address, if the system can tell.
     pub(super) is_floating: Option<bool>,
-    /// How long it has been there, where the system can tell.
+    /// The time since the address was added, if the system can tell.
     pub(super) age: Option<Duration>,
-    /// What the system needs to know it by.
+    /// The netlink message that identifies the address to the kernel.
     #[cfg(target_os = "linux")]
     pub(super) handle: AddressMessage,
 }

@@ -1,4 +1,4 @@
-//! Interfaces and addresses of Linux.
+//! Interfaces and addresses on Linux.
 
 use std::io;
 use std::net::IpAddr;
@@ -22,14 +22,16 @@ mod neighbours;
 mod netlink;
 mod promotion;
 
-/// Addresses that hastmon has added have this mark (`ip address` shows it as "proto"). Linux keeps it since 5.18; it means nothing to anybody else.
+/// The mark on addresses that hastmon has added, shown as "proto" by `ip address`. Linux keeps it since 5.18, and
+/// nothing else uses this value.
 const MARK: AddressProtocol = AddressProtocol::Other(0x68);
 
-/// The lifetime of what never ends.
+/// An infinite address lifetime.
 const FOREVER: u32 = u32::MAX;
 
-/// Looks whether a new IPv6 address is in use, and the time between them. The kernel needs under 1 ms, and longer while others change its network. After
-/// 100 ms it is announced all the same: later than that, clients lose more by waiting than by trying again.
+/// How many times to poll until a new IPv6 address is usable. The kernel needs under 1 ms, or longer during other
+/// network changes. After 100 ms the address is announced anyway, because waiting longer would cost clients more than a
+/// retry.
 const LOOKS: usize = 100;
 const BETWEEN_LOOKS: Timespec = Timespec { tv_sec: 0, tv_nsec: 1_000_000 };
 
@@ -51,7 +53,7 @@ pub(super) fn links(ip: IpAddr) -> io::Result<Vec<Link>> {
         links.push(Link {
             name: entry.interface_name,
             is_up: entry.flags.contains(InterfaceFlags::IFF_UP),
-            // The first is known at once, the second also tells of a switch that lets nobody in yet.
+            // The first flag is set at once. The second also reflects a switch port that does not admit traffic yet.
             has_carrier: entry.flags.contains(InterfaceFlags::IFF_LOWER_UP | InterfaceFlags::IFF_RUNNING),
             is_loopback: entry.flags.contains(InterfaceFlags::IFF_LOOPBACK),
             held: own.filter_map(|message| held(message, keeps_marks)).collect(),
@@ -64,7 +66,7 @@ pub(super) fn links(ip: IpAddr) -> io::Result<Vec<Link>> {
     Ok(links)
 }
 
-/// Whether a kernel of this release keeps marks.
+/// Whether a kernel of this release stores the mark of an address.
 fn keeps_marks(release: &str) -> bool {
     let mut numbers = release.split(|c: char| !c.is_ascii_digit()).map_while(|number| number.parse::<u32>().ok());
     (numbers.next(), numbers.next()) >= (Some(5), Some(18))
@@ -97,7 +99,7 @@ fn mark(message: &AddressMessage) -> Option<AddressProtocol> {
 
 fn held(message: &AddressMessage, keeps_marks: bool) -> Option<Held> {
     let attributes = &message.attributes;
-    // On a link between two, "address" is the other end.
+    // On a point-to-point link, "address" is the remote end.
     let local = attributes.iter().find_map(|a| if let AddressAttribute::Local(ip) = a { Some(*ip) } else { None });
     let address =
         || attributes.iter().find_map(|a| if let AddressAttribute::Address(ip) = a { Some(*ip) } else { None });
@@ -108,7 +110,7 @@ fn held(message: &AddressMessage, keeps_marks: bool) -> Option<Held> {
         ip: local.or_else(address)?,
         prefix: message.header.prefix_len,
         is_duplicate: flags.contains(AddressHeaderFlags::Dadfailed),
-        // An optimistic one is used meanwhile.
+        // An optimistic address is usable during duplicate address detection.
         is_tentative: flags.contains(AddressHeaderFlags::Tentative) && !flags.contains(AddressHeaderFlags::Optimistic),
         is_leased: !flags.contains(AddressHeaderFlags::Permanent),
         is_floating: keeps_marks.then(|| mark(message) == Some(MARK)),
@@ -117,22 +119,22 @@ fn held(message: &AddressMessage, keeps_marks: bool) -> Option<Held> {
     })
 }
 
-/// How long ago the kernel made an address. It counts hundredths of a second since boot.
+/// The age of an address. `created` is in hundredths of a second since boot.
 fn age(created: u32) -> Duration {
     let now = clock_gettime(ClockId::Monotonic);
     let hundredths = now.tv_sec.wrapping_mul(100).wrapping_add(now.tv_nsec / 10_000_000);
     between(created, u32::try_from(hundredths & i64::from(u32::MAX)).unwrap_or(0))
 }
 
-/// The time between two counts. They begin again at 0 after 497 days.
+/// The time between two kernel timestamps, which wrap around after 497 days.
 fn between(created: u32, now: u32) -> Duration {
-    /// The two clocks of the kernel differ by less than this: what seems to come from the future is new.
+    /// The kernel's two clocks differ by less than this. A timestamp that seems to be in the future means age zero.
     const SLACK: u32 = 200;
     let passed = now.wrapping_add(SLACK).wrapping_sub(created).saturating_sub(SLACK);
     Duration::from_millis(u64::from(passed) * 10)
 }
 
-/// Adds an address. Returns when packets to it are taken.
+/// Adds an address, and waits a limited time until packets to it are accepted.
 pub(super) fn add(link: &Link, ip: IpAddr, prefix: u8) -> io::Result<()> {
     let mut message = AddressMessage::default();
     message.header.family = family(ip);
@@ -141,11 +143,12 @@ pub(super) fn add(link: &Link, ip: IpAddr, prefix: u8) -> io::Result<()> {
     message.attributes =
         vec![AddressAttribute::Local(ip), AddressAttribute::Address(ip), AddressAttribute::Protocol(MARK)];
     if ip.is_ipv6() {
-        // Clients wait: the kernel's question whether another host has it takes over a second.
+        // Skip duplicate address detection, which would delay clients by over a second.
         message.header.flags = AddressHeaderFlags::Nodad;
         message.attributes.push(AddressAttribute::Flags(AddressFlags::Nodad));
         if prefix == 128 {
-            // The host has one of its own, and what it sends by itself must not come from one that moves away.
+            // Deprecate the address, so that the host's outgoing connections use its own address and not one that may
+            // move.
             let mut lifetimes = CacheInfo::default();
             (lifetimes.ifa_preferred, lifetimes.ifa_valid) = (0, FOREVER);
             message.attributes.push(AddressAttribute::CacheInfo(lifetimes));
@@ -153,7 +156,8 @@ pub(super) fn add(link: &Link, ip: IpAddr, prefix: u8) -> io::Result<()> {
     }
     netlink::change(Change::Add, &message)?;
     if let IpAddr::V6(ip) = ip {
-        // The kernel does the rest a little later. A client that came before would try again after a second.
+        // The kernel installs the local route a little later. A client that arrived before that would retry only after
+        // a second.
         for _ in 0..LOOKS {
             if netlink::ends_here(ip)? {
                 break;
@@ -164,7 +168,7 @@ pub(super) fn add(link: &Link, ip: IpAddr, prefix: u8) -> io::Result<()> {
     Ok(())
 }
 
-/// Takes an address away, and no other one. It may be gone already.
+/// Removes this address and no other. Succeeds if it is already gone.
 pub(super) fn remove(link: &Link, held: &Held) -> io::Result<()> {
     let _kept = promotion::keep_others(link, held)?;
     match netlink::change(Change::Remove, &held.handle) {
@@ -173,7 +177,7 @@ pub(super) fn remove(link: &Link, held: &Held) -> io::Result<()> {
     }
 }
 
-/// What an error means for who reads it.
+/// Formats an error with a hint about its likely cause.
 pub(super) fn explain(error: &io::Error) -> String {
     match error.raw_os_error().map(rustix::io::Errno::from_raw_os_error) {
         Some(rustix::io::Errno::PERM) => format!("{error}: {RIGHTS}"),
@@ -186,7 +190,8 @@ pub(super) fn explain(error: &io::Error) -> String {
 
 const RIGHTS: &str = "hastmon needs the capabilities CAP_NET_ADMIN and CAP_NET_RAW";
 
-/// Whether root may do all this: a unit or a container can take it away. Others may check a configuration without being able to run it.
+/// Checks that root has the needed capabilities, which a unit or a container can drop. Other users pass, so that they
+/// can check a configuration that they cannot run.
 pub(super) fn check_permission() -> Result<(), String> {
     /// `CAP_NET_ADMIN` and `CAP_NET_RAW`.
     const NEEDED: u64 = 1 << 12 | 1 << 13;

@@ -1,4 +1,4 @@
-//! Reads what `ifconfig -a` of FreeBSD prints.
+//! Parses the output of FreeBSD's `ifconfig -a`.
 
 use std::net::IpAddr;
 
@@ -7,7 +7,7 @@ use std::net::IpAddr;
 pub(super) struct Interface {
     pub(super) name: String,
     flags: Vec<String>,
-    /// Those that have no carrier by nature say nothing of it.
+    /// `true` unless the status is "no carrier". Interfaces that never have a carrier print no status.
     pub(super) has_carrier: bool,
     pub(super) addresses: Vec<Inet>,
 }
@@ -18,7 +18,7 @@ impl Interface {
     }
 }
 
-/// An address, and what is said of it.
+/// An address with the words of its line.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Inet {
     pub(super) ip: IpAddr,
@@ -32,7 +32,7 @@ impl Inet {
     }
 }
 
-/// Reads the whole list. Lines that say something else are left out.
+/// Parses the whole list, ignoring unrelated lines.
 pub(super) fn read(text: &str) -> Vec<Interface> {
     let mut interfaces: Vec<Interface> = Vec::new();
     for line in text.lines() {

@@ -35,7 +35,7 @@ impl Subnet {
         ip.is_ipv4() == self.ip.is_ipv4() && Subnet { ip, prefix: self.prefix }.network() == self.network()
     }
 
-    /// Link-local: the subnet says nothing of the interface.
+    /// Whether the address is link-local, so that the subnet does not identify an interface.
     pub(super) fn is_of_each_link(&self) -> bool {
         match self.ip {
             IpAddr::V4(ip) => ip.is_link_local(),
@@ -43,7 +43,7 @@ impl Subnet {
         }
     }
 
-    /// Whether a host can have the address.
+    /// Checks that the address and prefix length are valid for a host.
     pub(super) fn check(&self) -> Result<(), String> {
         let longest = self.longest();
         if self.prefix == 0 || self.prefix > longest {

@@ -1,21 +1,22 @@
-//! What a disk that is mounted is called: tells it from a device whose own name is gone. Reads what the kernel and udev have noted, and no disk.
+//! Finds the names of a mounted disk, to tell whether it is a device whose path has disappeared. Reads only sysfs and
+//! udev's database, never a disk.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Where links to disks are that only udev makes.
+/// The directory of disk symlinks that only udev creates.
 const LINKS: &str = "/dev/disk";
 
-/// Whether a mounted disk may be the device of this path, which does not exist at the moment.
+/// Whether a mounted disk may be the device at `path`, which does not currently exist.
 pub(super) fn may_be(disk: (u32, u32), path: &Path) -> bool {
     let Some(names) = Names::of(disk) else {
-        // It is gone, too.
+        // The mounted disk is gone too, so it may be the same one.
         return true;
     };
     names.has(path)
 }
 
-/// Whether two disks belong to one btrfs; also when nobody can tell.
+/// Whether two disks belong to one btrfs. Also `true` if that cannot be determined.
 pub(super) fn are_one_btrfs(one: (u32, u32), other: (u32, u32)) -> bool {
     let (Some(one), Some(other)) = (kernel_name(one), kernel_name(other)) else { return true };
     let pools = fs::read_dir("/sys/fs/btrfs").into_iter().flatten().flatten().map(|pool| pool.path().join("devices"));
@@ -23,7 +24,7 @@ pub(super) fn are_one_btrfs(one: (u32, u32), other: (u32, u32)) -> bool {
     with_one.peek().is_none() || with_one.any(|disks| disks.join(&other).exists())
 }
 
-/// `sda1`, as long as the disk is there.
+/// The kernel's name of a disk, such as `sda1`, while the disk exists.
 fn kernel_name((major, minor): (u32, u32)) -> Option<PathBuf> {
     let link = fs::read_link(format!("/sys/dev/block/{major}:{minor}")).ok()?;
     link.file_name().map(PathBuf::from)
@@ -32,9 +33,9 @@ fn kernel_name((major, minor): (u32, u32)) -> Option<PathBuf> {
 /// The names of one disk.
 struct Names {
     kernel: PathBuf,
-    /// Of the device mapper, as of logical volumes: `vg0-home`.
+    /// The device-mapper name, such as `vg0-home` for a logical volume.
     mapper: Option<String>,
-    /// From `/dev` on. `None`: udev does not run here.
+    /// udev's symlinks, relative to `/dev`. `None` if udev does not run here.
     links: Option<Vec<String>>,
 }
 
@@ -54,13 +55,14 @@ impl Names {
         }
         match &self.links {
             Some(links) => links.iter().any(|link| Path::new(link) == name),
-            // A link that is missing for all disks tells nothing of this one.
+            // Without udev, no disk has such a symlink, so its absence proves nothing.
             None => path.starts_with(LINKS),
         }
     }
 }
 
-/// Whether a path in `/dev` is `mapper/vg0-home`, or the `vg0/home` that stands for it. A dash in one of the two is doubled there.
+/// Whether a path below `/dev` is `mapper/vg0-home` or its alias `vg0/home`. The mapper name doubles any dash within
+/// the two components.
 fn is_mapped(name: &Path, mapper: &str) -> bool {
     let doubled: Vec<String> = name.iter().map(|part| part.to_string_lossy().replace('-', "--")).collect();
     name == Path::new("mapper").join(mapper) || doubled.join("-") == mapper && doubled.len() == 2

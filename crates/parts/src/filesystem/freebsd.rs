@@ -1,4 +1,4 @@
-//! File systems on FreeBSD: the table of mounts as `mount -p` prints it.
+//! File systems on FreeBSD. The mount table is read from `mount -p`.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -10,7 +10,7 @@ use super::note::Noted;
 use super::table::{Mount, has_option, unescaped};
 use crate::program::{PATH, run};
 
-/// All mounts, each with the number of its line.
+/// All mounts, each with its line number as its id.
 pub(super) fn table() -> io::Result<Vec<Mount>> {
     let ended = run(Command::new("mount").arg("-p").env("PATH", PATH), None)?;
     if !ended.succeeded() {
@@ -23,7 +23,7 @@ pub(super) fn table() -> io::Result<Vec<Mount>> {
             continue;
         };
         let directory = PathBuf::from(unescaped(directory.as_bytes()));
-        // Later ones are above earlier ones.
+        // Later mounts are on top of earlier ones.
         let parent =
             table.iter().rev().find(|below| directory.starts_with(&below.directory)).map_or(0, |below| below.id);
         let read_only = fields.next().is_some_and(|options| has_option(options, &["ro", "read-only"]));
@@ -43,17 +43,17 @@ pub(super) fn table() -> io::Result<Vec<Mount>> {
     Ok(table)
 }
 
-/// Labels are files here, such as `/dev/gpt/www`.
+/// The path of a device. Labels are ordinary paths here, such as `/dev/gpt/www`.
 pub(super) fn node(device: &str) -> PathBuf {
     device.into()
 }
 
-/// There are none: see [`node`].
+/// Always `false`: FreeBSD has no `LABEL=` tags; see [`node`].
 pub(super) fn is_tag(_device: &str) -> bool {
     false
 }
 
-/// Disks have no numbers in the table.
+/// Always `None`: the mount table has no device numbers.
 pub(super) fn disk(_device: &str) -> Option<(u32, u32)> {
     None
 }
@@ -63,30 +63,31 @@ pub(super) fn is_same(mount: &Mount, device: &str) -> bool {
     mount.source.trim_end_matches('/') == device.trim_end_matches('/')
 }
 
-/// Whether a mount is certainly not that device. A disk has several names here, and the table may have another one, as long as both are there.
+/// Whether a mount is certainly not that device. A disk has several names here, so while both paths exist the table may
+/// show it under another.
 pub(super) fn is_other(mount: &Mount, device: &str, _table: &[Mount]) -> bool {
     let both_disks = Path::new(device).starts_with("/dev") && mount.source.starts_with("/dev/");
     let is_plain = !Path::new(device).exists() && Path::new(&mount.source).exists();
     !is_same(mount, device) && (!both_disks || is_plain)
 }
 
-/// Only root's tools know.
+/// A hint on how to find the users of a mount, which only root's tools can list.
 pub(super) fn keeps_busy(mount: &Mount) -> String {
     format!("`fstat -f {}` tells who uses it", mount.directory.display())
 }
 
-/// Without numbers of disks, a disk is known by its name alone.
+/// Where the device is mounted. Without device numbers, it is matched by name alone.
 pub(super) fn mounted_here(device: &str) -> Option<String> {
     let found = table().ok()?.into_iter().find(|mount| device.starts_with("/dev/") && mount.source == device)?;
     Some(format!("mounted on {}: unmount it there", found.directory.display()))
 }
 
-/// Jails share the table of the host.
+/// How the device is still in use. Jails share the host's mount table, so that table is enough.
 pub(super) fn still_used(device: &str, _noted: Option<&Noted>) -> Option<String> {
     mounted_here(device)
 }
 
-/// The processes that a stop may end because they use one of these mounts, each with its number and name.
+/// The processes that a stop may terminate because they use one of these mounts, each with its PID and name.
 pub(super) fn users(mounts: &[Mount]) -> Vec<(Pid, String)> {
     let output =
         |command: &mut Command| run(command.env("PATH", PATH), None).map(|ended| ended.output).unwrap_or_default();
@@ -105,12 +106,12 @@ pub(super) fn users(mounts: &[Mount]) -> Vec<(Pid, String)> {
     pids.filter(|pid| *pid != getpid() && Some(*pid) != getppid()).filter_map(named).collect()
 }
 
-/// There are none: a mount stays in the table for as long as it is used.
+/// Always empty: a mount stays in the table for as long as it is used.
 pub(super) fn hidden_users(_device: &str, _noted: &Noted) -> Vec<(Pid, String)> {
     Vec::new()
 }
 
-/// There is none to wait for: a mount leaves the table only after its write-back.
+/// Always `None`: a mount leaves the table only after its write-back.
 pub(super) fn unfinished_command(_directory: &Path) -> Option<String> {
     None
 }

@@ -1,4 +1,4 @@
-//! Looks whether the system mounts a file system by itself, at boot or when somebody looks at its directory.
+//! Checks whether fstab mounts a file system without hastmon, at boot or on first access.
 
 use std::fs;
 use std::os::unix::ffi::OsStrExt;
@@ -7,10 +7,12 @@ use std::path::Path;
 use super::system;
 use super::table::{has_option, unescaped};
 
+/// Checks that fstab does not mount the device or use the directory.
+///
 /// # Errors
-/// A line of the table mounts that device, or something on that directory.
+/// If a line mounts that device, or anything on that directory.
 pub(super) fn mounts_at_boot(fstab: &Path, device: &str, directory: &Path) -> Result<(), String> {
-    // Containers may have none.
+    // A container may have no fstab.
     let table = fs::read(fstab).unwrap_or_default();
     let wanted = node_and_disk(device);
     for (number, line) in (1..).zip(table.split(|byte| *byte == b'\n')) {
@@ -20,13 +22,14 @@ pub(super) fn mounts_at_boot(fstab: &Path, device: &str, directory: &Path) -> Re
             continue;
         };
         let options = options.unwrap_or_default().to_string_lossy().into_owned();
-        // Not safe: systemd mounts it for a unit with RequiresMountsFor=. So nobody is advised to have such a line, but many have one.
+        // `noauto` is not fully safe: systemd still mounts it for a unit with RequiresMountsFor=. Such a line is never
+        // recommended, but it is common, so it is tolerated.
         let waits = has_option(&options, &["noauto"]) && !has_option(&options, &["x-systemd.automount"]);
         if source.as_bytes().starts_with(b"#") || waits {
             continue;
         }
         let (node, disk) = node_and_disk(&source.to_string_lossy());
-        // An image file is known by its path. Names such as tmpfs and directories may be mounted many times.
+        // An image file is identified by its path. Directories and names such as tmpfs may be mounted many times.
         let same_disk = disk.is_some() && disk == wanted.1 || node.is_absolute() && node == wanted.0 && !node.is_dir();
         if same_disk || Path::new(&target).components().eq(directory.components()) {
             return Err(format!(

@@ -1,4 +1,4 @@
-//! File systems on Linux: the table of mounts in `/proc`, what a device is called there, and who keeps a mount busy.
+//! File systems on Linux: the mount table in `/proc`, device names, and what keeps a mount busy.
 
 use std::collections::HashSet;
 use std::fs;
@@ -18,7 +18,7 @@ use super::users::{self, name, processes};
 
 pub(super) use super::users::unfinished_command;
 
-/// How many of those that keep a mount busy are named: the message is one line of a log.
+/// The maximum number of users of a mount listed in a message, which is one log line.
 const MOST_NAMED: usize = 5;
 /// The major number of loop devices.
 const LOOP: u32 = 7;
@@ -35,7 +35,8 @@ fn table_of(process: &Path) -> io::Result<Vec<Mount>> {
     Ok(table.split(|byte| *byte == b'\n').filter_map(read_line).collect())
 }
 
-/// `36 35 98:0 /root /directory rw,noatime master:1 - ext4 /dev/sda1 rw`, with any number of fields before the dash.
+/// Parses a mountinfo line: `36 35 98:0 /root /directory rw,noatime master:1 - ext4 /dev/sda1 rw`, with any number of
+/// optional fields before the dash.
 fn read_line(line: &[u8]) -> Option<Mount> {
     let text = |field: &[u8]| unescaped(field).to_string_lossy().into_owned();
     let mut fields = line.split(|byte| *byte == b' ');
@@ -54,7 +55,7 @@ fn read_line(line: &[u8]) -> Option<Mount> {
     Some(Mount { id, parent, disk, root, directory, kind, source, read_only })
 }
 
-/// Where the system keeps a name for a label or a number of a file system, and the file there: `UUID=...` is a link in `/dev/disk/by-uuid`.
+/// The path of a device. A label or UUID maps to its udev symlink: `UUID=...` is in `/dev/disk/by-uuid`.
 pub(super) fn node(device: &str) -> PathBuf {
     let kinds =
         [("UUID", "by-uuid"), ("LABEL", "by-label"), ("PARTUUID", "by-partuuid"), ("PARTLABEL", "by-partlabel")];
@@ -65,12 +66,12 @@ pub(super) fn node(device: &str) -> PathBuf {
     tag.unwrap_or_else(|| device.into())
 }
 
-/// Whether it is a label or a number, and no path.
+/// Whether the device is given by label or UUID instead of a path.
 pub(super) fn is_tag(device: &str) -> bool {
     node(device) != Path::new(device)
 }
 
-/// udev writes characters that do not suit a file name as `\x20`.
+/// Escapes a label as udev does: characters unsuitable for a file name become `\x20` and the like.
 fn as_udev_writes(label: &str) -> String {
     let plain =
         |character: char| character.is_ascii_alphanumeric() || "#+-.:=@_/".contains(character) && character != '/';
@@ -85,7 +86,7 @@ fn as_udev_writes(label: &str) -> String {
     name
 }
 
-/// The numbers of a block device.
+/// The major and minor number of a block device.
 pub(super) fn disk(device: &str) -> Option<(u32, u32)> {
     let found = fs::metadata(node(device)).ok().filter(|found| found.file_type().is_block_device())?;
     Some((major(found.rdev()), minor(found.rdev())))
@@ -98,37 +99,39 @@ pub(super) fn is_same(mount: &Mount, device: &str) -> bool {
         || disk(device) == Some(mount.disk)
 }
 
-/// Whether a mount is certainly not that device. When nobody can tell, it is taken for it: a file system that is said to be stopped and is not is
-/// destroyed by the next node that mounts it.
+/// Whether a mount is certainly not that device. When in doubt it counts as that device, because a file system wrongly
+/// reported as stopped is destroyed by the next node that mounts it.
 pub(super) fn is_other(mount: &Mount, device: &str, table: &[Mount]) -> bool {
     if is_same(mount, device) {
         return false;
     }
     if let Some(disk) = disk(device) {
-        // A file system with several disks has a number of its own, and may name any of them.
+        // A multi-disk file system has its own device number, and may show any of its disks as the source.
         return mount.disk.0 != 0 || !mount.source.starts_with("/dev/") || is_other_btrfs(mount, disk);
     }
     if is_tag(device) || Path::new(device).starts_with("/dev") {
         return !may_be_gone(mount, &node(device));
     }
     if super::is_nfs(device) {
-        // Other network file systems are written the same way, and may name their server otherwise than it was asked for.
+        // Other network file systems use the same syntax, and may show their server under a different name than was
+        // requested.
         return mount.kind.starts_with("nfs") || !mount.source.contains(':');
     }
     let image = image(mount);
     match fs::metadata(device) {
         Ok(file) if file.is_file() => match image {
             Some(image) => fs::canonicalize(device).is_ok_and(|device| device != image),
-            // Not on a loop device; or without /sys, where nobody can tell.
+            // Either not on a loop device, or /sys is missing and the image cannot be determined.
             None => mount.disk.0 != LOOP && !mount.source.starts_with("/dev/loop"),
         },
         Ok(file) if file.is_dir() => !is_bound(mount, Path::new(device), table),
-        // Without a disk it may have got another name than it was asked for, unless that is the path of an image or a directory.
+        // A mount without a disk may show a different source than was requested, unless the device is the path of an
+        // image or a directory.
         _ => mount.disk.0 != 0 || device.starts_with('/') && !device.starts_with("//"),
     }
 }
 
-/// Whether a mount may be that of a disk whose path does not exist. What has no disk is none.
+/// Whether a mount may belong to a disk whose path does not exist. A mount without a disk cannot.
 fn may_be_gone(mount: &Mount, path: &Path) -> bool {
     let of_source = || disk(&mount.source);
     let has_path = mount.source.starts_with("/dev/");
@@ -140,14 +143,14 @@ fn is_other_btrfs(mount: &Mount, device: (u32, u32)) -> bool {
     mount.kind == "btrfs" && disk(&mount.source).is_some_and(|mounted| !disks::are_one_btrfs(mounted, device))
 }
 
-/// The file that a loop device shows as a disk.
+/// The backing file of a mount on a loop device.
 fn image(mount: &Mount) -> Option<PathBuf> {
     let (major, minor) = mount.disk;
     let file = (major == LOOP).then(|| fs::read_to_string(format!("/sys/dev/block/{major}:{minor}/loop/backing_file")));
     Some(file?.ok()?.trim_end_matches('\n').into())
 }
 
-/// Whether the mount shows that directory: the same disk, and the same place in its file system.
+/// Whether the mount is a bind mount of that directory: the same disk, and the same path within its file system.
 fn is_bound(mount: &Mount, directory: &Path, table: &[Mount]) -> bool {
     let Ok(directory) = directory.canonicalize() else { return true };
     let holding = table.iter().filter(|other| other.id != mount.id && directory.starts_with(&other.directory));
@@ -156,7 +159,7 @@ fn is_bound(mount: &Mount, directory: &Path, table: &[Mount]) -> bool {
     holding.disk == mount.disk && holding.root.join(inside).components().eq(mount.root.components())
 }
 
-/// What keeps a mount busy: mounts on it, and processes with what they hold.
+/// Describes what keeps a mount busy: mounts inside it, and processes with their open files.
 pub(super) fn keeps_busy(mount: &Mount) -> String {
     let mut named: Vec<String> = Vec::new();
     for other in table().unwrap_or_default().iter().filter(|other| other.parent == mount.id && other.id != mount.id) {
@@ -186,13 +189,14 @@ fn all_mounts() -> impl Iterator<Item = Mount> {
     namespaces().into_iter().flat_map(|process| table_of(&process).unwrap_or_default())
 }
 
-/// The processes that a stop may end because they use one of these mounts, each with its number and name.
+/// The processes that a stop may terminate because they use one of these mounts, each with its PID and name.
 pub(super) fn users(mounts: &[Mount]) -> Vec<(Pid, String)> {
     let ids = ids_with_copies(mounts);
     users::to_end(|file| ids.contains(&file.mount))
 }
 
-/// The same for a disk that has left our table of mounts: users in a container, or of a lazily unmounted file system.
+/// The users of a disk that has left our mount table: processes in a container, or users of a lazily unmounted file
+/// system.
 pub(super) fn hidden_users(device: &str, noted: &Noted) -> Vec<(Pid, String)> {
     let is_ours = nodes(device, Some(noted)).iter().any(|node| node.to_str().and_then(disk) == Some(noted.disk));
     // A mount on another directory belongs to an administrator or to another resource, and so do its users.
@@ -232,7 +236,7 @@ pub(super) fn is_shut_down(mount: &Mount) -> bool {
     can_shut_down(mount) && getxattr(&mount.directory, "user.hastmon", &mut [0_u8; 1][..]) == Err(Errno::IO)
 }
 
-/// Names some, and says how many more there are.
+/// Lists the first few entries and counts the rest.
 fn in_words(mut named: Vec<String>) -> String {
     let more = named.len().saturating_sub(MOST_NAMED);
     named.truncate(MOST_NAMED);
@@ -242,22 +246,23 @@ fn in_words(mut named: Vec<String>) -> String {
     named.join(", ")
 }
 
-/// Where this process sees the disk of a device mounted, in words.
+/// Describes where this process sees the device's disk mounted.
 pub(super) fn mounted_here(device: &str) -> Option<String> {
     place(&table().ok()?, device, disk(device)).map(|place| format!("{place}: unmount it there"))
 }
 
-/// How anybody on this host still uses the disk of a device, in words.
+/// Describes how the device's disk is still in use on this host.
 ///
-/// The table does not tell all: a container keeps its own copy of a mount, and what was unmounted lazily is in no table and goes on writing. But the
-/// kernel lets nobody open a disk for himself alone while it has a file system of it.
+/// The mount table is not enough: a container keeps its own copy of a mount, and a lazily unmounted file system is in
+/// no table but keeps writing. However, the kernel refuses an exclusive open of a disk while it has a file system on
+/// it.
 pub(super) fn still_used(device: &str, noted: Option<&Noted>) -> Option<String> {
     let used = nodes(device, noted).into_iter().find(|node| is_claimed(node))?;
     if let Some(place) = mounted_here(device).or_else(|| mounted_in_namespace(device)) {
         return Some(place);
     }
     let used = disk(used.to_str()?)?;
-    // btrfs: other subvolumes of the disk are parts of their own.
+    // On btrfs, other subvolumes of the disk are separate parts.
     let is_shared = |mount: &Mount| mount.disk.0 == 0 && disk(&mount.source) == Some(used);
     if table().unwrap_or_default().iter().any(is_shared) {
         let noted = noted?;
@@ -284,7 +289,8 @@ fn is_claimed(node: &Path) -> bool {
     name.is_some_and(is_listed) || rustix::fs::open(node, flags, Mode::empty()).is_err_and(|error| error == Errno::BUSY)
 }
 
-/// The disk of a device: itself, the disk that was mounted under a name which no longer resolves, or the loop devices that show an image file.
+/// The block devices of a device: itself, the disk that was mounted under a name which no longer resolves, or the loop
+/// devices of an image file.
 fn nodes(device: &str, noted: Option<&Noted>) -> Vec<PathBuf> {
     if disk(device).is_some() {
         return vec![node(device)];
@@ -318,7 +324,7 @@ fn place(table: &[Mount], device: &str, disk: Option<(u32, u32)>) -> Option<Stri
     Some(format!("mounted on {}", found.directory.display()))
 }
 
-/// A process of each mount namespace.
+/// One process of each mount namespace.
 fn namespaces() -> Vec<PathBuf> {
     let mut seen = HashSet::new();
     processes().filter(|process| fs::read_link(process.join("ns/mnt")).is_ok_and(|space| seen.insert(space))).collect()

@@ -1,11 +1,11 @@
-//! A file system that is mounted on the node that has the resource.
+//! A file system that is mounted on the node that runs the resource.
 //!
-//! `mount` and `umount` of the system do the work: they know labels, types, loop devices, and the helpers of network file systems. What there is
-//! afterwards is read in the table of mounts. A server that hangs does not hang a look at it.
+//! The system's `mount` and `umount` do the work, because they know labels, types, loop devices and network file system
+//! helpers. The result is read from the mount table, so a hanging server does not block a status check.
 //!
-//! Two nodes that mount an ordinary file system at once destroy it. So in doubt a mount is taken for ours, a stop succeeds only when nothing on
-//! this host has the disk mounted any more, and nothing is ever unmounted lazily or by force. A node that has used the file system reports it
-//! as stopped only on that same evidence.
+//! Mounting an ordinary file system on two nodes at once destroys it. So a mount counts as ours when in doubt, a stop
+//! succeeds only when nothing on this host has the disk mounted, and nothing is ever unmounted lazily or by force. A
+//! node that has used the file system reports it as stopped only on that same evidence.
 
 use std::fs::{self, File};
 use std::io::{ErrorKind, Write as _};
@@ -36,9 +36,10 @@ mod table;
 #[cfg(target_os = "linux")]
 mod users;
 
-/// Among the options of mount it asks for a look at whether the disk takes writes. Like all that begin with `x-` it is nothing to the kernel.
+/// The mount option that makes each status check test whether the disk accepts writes. The kernel never sees options
+/// that begin with `x-`.
 const WRITE_CHECK: &str = "x-hastmon.write";
-/// The file that is written for that. It is there for a moment.
+/// The temporary file for the write check.
 const WRITTEN: &str = ".hastmon-writes";
 /// The mount option that keeps a stop from signalling the users of the file system and from unmounting mounts inside it.
 const KEEP_USERS: &str = "x-hastmon.keep-users";
@@ -50,14 +51,14 @@ const UNMOUNT_BEFORE_START: Duration = Duration::from_secs(10);
 #[cfg(target_os = "linux")]
 const SHUTDOWN_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
-/// A device and the directory where it is mounted.
+/// A device and its mount point.
 #[derive(Clone, Debug)]
 pub struct Filesystem {
     device: String,
     directory: PathBuf,
     kind: Option<String>,
     options: Option<String>,
-    /// Each look writes to it.
+    /// Each status check writes to the file system.
     is_written: bool,
     /// A stop leaves the users of the file system alone, and fails while there are any.
     keeps_users: bool,
@@ -70,8 +71,9 @@ pub struct Filesystem {
 }
 
 impl Filesystem {
-    /// `device` is what mount(8) takes: a block device, `UUID=...` or `LABEL=...`, an image file, an NFS export such as `host:/path`. `kind` is its
-    /// type, which `mount` finds out for disks; `options` are those of `mount -o`, `x-hastmon.write` and `x-hastmon.keep-users`.
+    /// `device` is the source for mount(8): a block device, `UUID=...` or `LABEL=...`, an image file, or an NFS export
+    /// such as `host:/path`. `kind` is the type, which `mount` detects for disks. `options` are those of `mount -o`,
+    /// plus `x-hastmon.write` and `x-hastmon.keep-users`.
     pub fn new(device: String, directory: PathBuf, kind: Option<String>, options: Option<String>) -> Self {
         let all = options.iter().flat_map(|options| options.split(','));
         let (own, others): (Vec<&str>, Vec<&str>) = all.partition(|option| option.trim().starts_with(OWN_OPTIONS));
@@ -103,7 +105,7 @@ impl Filesystem {
         self.options.as_ref().is_some_and(|options| has_option(options, wanted))
     }
 
-    /// What is mounted on the directory, the lowest first, each with whether it is ours.
+    /// The mounts on the directory, lowest first, each with whether it is ours.
     fn mounts(&self) -> Result<Vec<(Mount, bool)>, String> {
         let table = system::table().map_err(|error| format!("the table of mounts cannot be read: {error}"))?;
         let note = Note::of(&self.directory);
@@ -114,14 +116,14 @@ impl Filesystem {
         Ok(stack(&table, &self.directory).into_iter().map(with_owner).collect())
     }
 
-    /// Notes which of the mounts is ours, while that can be seen.
+    /// Records the top mount as ours while it can still be identified.
     fn note(&self, mounts: &[(Mount, bool)], is_sure: impl Fn(&Mount) -> bool) {
         if let Some((mount, _)) = mounts.last().filter(|(mount, ours)| *ours && is_sure(mount)) {
             Note::of(&self.directory).write(&self.device, mount);
         }
     }
 
-    /// What the mounts on the directory mean.
+    /// The state that these mounts on the directory imply.
     fn state(&self, mounts: &[(Mount, bool)]) -> State {
         let directory = self.directory.display();
         match mounts.last() {
@@ -136,7 +138,7 @@ impl Filesystem {
         }
     }
 
-    /// The state as far as the table of mounts shows it. Touches no disk, so a worker may call it.
+    /// The state according to the mount table alone. Touches no disk, so a worker may call it.
     fn look(&self) -> State {
         let mounts = self.mounts();
         mounts.iter().for_each(|mounts| self.note(mounts, |mount| system::is_same(mount, &self.device)));
@@ -187,7 +189,8 @@ impl Filesystem {
         self.marker().clear();
     }
 
-    /// The state of a file system that is not in the table of mounts. A node that has not used it leaves the device alone.
+    /// The state of a file system that is not in the mount table. A node that has not used it does not touch the
+    /// device.
     fn confirm_stopped(&self) -> State {
         if !self.marker().may_be_set() {
             return State::Stopped;
@@ -204,10 +207,11 @@ impl Filesystem {
         matches!(mounts.last(), Some((mount, true)) if system::is_shut_down(mount))
     }
 
-    /// Whether the disk takes a write.
+    /// Tests whether the disk accepts a write.
     fn try_to_write(&self) -> State {
         let path = self.directory.join(WRITTEN);
-        // Left by a look that was cut short; or a link that a user of the service has put there, which is not followed.
+        // Remove a file left by an interrupted check, or a symlink placed by a user of the service, which must not be
+        // followed.
         let _ = fs::remove_file(&path);
         let written = File::options().create_new(true).write(true).open(&path).and_then(|mut file| {
             file.write_all(b"hastmon\n")?;
@@ -217,7 +221,7 @@ impl Filesystem {
         let directory = self.directory.display();
         match written {
             Ok(()) => State::Runs,
-            // So it is on each node that gets it.
+            // A full disk would be full on any other node too, so this is only a warning.
             Err(error) if matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded) => {
                 State::Troubled(format!("{directory} is full: make room there"))
             }
@@ -233,7 +237,7 @@ impl Filesystem {
         let mut mount = Command::new("mount");
         mount.env("PATH", PATH).env("LC_ALL", "C");
         if !self.has_option(&["ro"]) {
-            // Otherwise it mounts a disk that refuses writes read-only, and calls that a success.
+            // Without `-w`, `mount` falls back to read-only on a write-protected disk and reports success.
             mount.arg("-w");
         }
         let kind = self.kind.as_deref().or_else(|| is_nfs(&self.device).then_some("nfs"));
@@ -252,14 +256,14 @@ impl Filesystem {
         let device = &self.device;
         let node = system::node(device);
         if system::is_tag(device) {
-            // Hosts without udev have no links for them.
+            // Hosts without udev have no symlinks for labels and UUIDs.
             let found = node.exists()
                 || run(Command::new("findfs").arg(device).env("PATH", PATH), None).is_ok_and(|ended| ended.succeeded());
             let missing = || format!("no disk of this host has {device}: `blkid` lists what there is");
             return found.then_some(()).ok_or_else(missing);
         }
         if !device.starts_with('/') {
-            // A network file system, or one with a name of its own such as tmpfs.
+            // A network file system, or one with a free-form source name such as tmpfs.
             let known = device.contains(':') || self.kind.as_ref().is_some_and(|kind| !needs_disk(kind));
             let unknown = || format!("{device} is no device: write its whole path, such as /dev/{device}");
             return known.then_some(()).ok_or_else(unknown);
@@ -294,7 +298,7 @@ impl Part for Filesystem {
         if let Some(option) = &self.unknown_option {
             return Err(format!("unknown option {option}: hastmon's own options are {WRITE_CHECK} and {KEEP_USERS}"));
         }
-        // What is mounted exists. A look at it could hang.
+        // A directory with a mount on it exists, and accessing it could hang.
         if self.mounts()?.is_empty() {
             self.check_directory()?;
         }
@@ -355,7 +359,7 @@ impl Part for Filesystem {
         stop.wait_for_release()
     }
 
-    /// Notes, too, which mount it has seen.
+    /// Also records which mount it has seen.
     fn status(&self) -> State {
         let mounts = self.mounts().unwrap_or_default();
         if mounts.iter().any(|(_, ours)| *ours) {
@@ -385,12 +389,12 @@ impl Part for Filesystem {
     }
 }
 
-/// `host:/path`, as NFS exports are written.
+/// Whether the device has the form of an NFS export, `host:/path`.
 fn is_nfs(device: &str) -> bool {
     !device.starts_with('/') && device.contains(":/")
 }
 
-/// Whether a type of file system lives on a disk, as far as the kernel has it loaded.
+/// Whether a file system type needs a block device. Only types that the kernel has loaded are known.
 fn needs_disk(kind: &str) -> bool {
     let known = fs::read_to_string("/proc/filesystems").unwrap_or_default();
     known.lines().any(|line| line.strip_prefix('\t') == Some(kind))

@@ -1,4 +1,5 @@
-//! Which mount on a directory is that of a device: noted while both are seen, for the time when the device has lost its name. Gone after a boot, as the mount.
+//! State files that record which mount on a directory belongs to a device, in case the device later loses its name.
+//! Like the mount, they do not survive a reboot.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -8,7 +9,7 @@ use rustix::fs::{Access, access, statvfs};
 use super::table::Mount;
 use crate::names::{file_name, run_directory};
 
-/// What is noted of one directory.
+/// The state file of one mount point.
 pub(super) struct Note(PathBuf);
 
 impl Note {
@@ -26,18 +27,18 @@ impl Note {
         Some(Noted { source, disk: (major.parse().ok()?, minor.parse().ok()?), root: root.into() })
     }
 
-    /// Whether a part has noted a mount on this directory.
+    /// Whether a part has recorded a mount on this directory.
     #[cfg(target_os = "linux")]
     pub(super) fn exists(&self) -> bool {
         self.0.exists()
     }
 
-    /// Whether this mount was known to be that of the device.
+    /// Whether this mount is the one recorded for the device.
     pub(super) fn has(&self, device: &str, mount: &Mount) -> bool {
         fs::read_to_string(&self.0).is_ok_and(|noted| noted == text(device, mount))
     }
 
-    /// Where it cannot be written, a device that loses its name is told from others by the names of the disk.
+    /// Records the mount. If that fails, a device that loses its name is identified by the disk's other names.
     pub(super) fn write(&self, device: &str, mount: &Mount) {
         if !self.has(device, mount) {
             let _ = self.0.parent().map(fs::create_dir_all);
@@ -45,7 +46,7 @@ impl Note {
         }
     }
 
-    /// Nothing of the device is mounted any more.
+    /// Removes the record, once the device is no longer mounted.
     pub(super) fn remove(&self) {
         let _ = fs::remove_file(&self.0);
     }

@@ -1,4 +1,4 @@
-//! The table of mounts: what is mounted where, as the kernel knows it. No disk and no server is touched.
+//! The kernel's mount table. Reading it touches no disk and no server.
 
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
@@ -7,25 +7,26 @@ use std::path::{Path, PathBuf};
 /// One mount.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Mount {
-    /// Its number, and that of the mount that it stands on.
+    /// The mount id; `parent` is the id of the mount that it is mounted on.
     pub(super) id: u64,
     pub(super) parent: u64,
     /// Major and minor number of the disk. Major 0: no disk, or a file system that has several.
     pub(super) disk: (u32, u32),
-    /// The directory of the file system that is seen here: `/`, but for bind mounts.
+    /// The directory of the file system that is visible here: `/`, except for bind mounts.
     pub(super) root: PathBuf,
     pub(super) directory: PathBuf,
     pub(super) kind: String,
-    /// What was mounted, in the words of whoever did it.
+    /// The source, as it was given to `mount`.
     pub(super) source: String,
     pub(super) read_only: bool,
 }
 
-/// What is mounted on a directory: the lowest first, the one that users see last.
+/// The mounts on a directory, lowest first and the visible one last.
 ///
-/// While something is mounted there, only names above the directory are looked up: to look at itself could hang.
+/// While something is mounted there, only its parent directories are resolved, because accessing the directory itself
+/// could hang.
 pub(super) fn stack(table: &[Mount], directory: &Path) -> Vec<Mount> {
-    // Without a slash at its end, or two in its middle.
+    // Normalize trailing and doubled slashes.
     let written: PathBuf = directory.components().collect();
     let found = on(table, &written);
     if !found.is_empty() {
@@ -37,14 +38,14 @@ pub(super) fn stack(table: &[Mount], directory: &Path) -> Vec<Mount> {
     if !found.is_empty() {
         return found;
     }
-    // Nothing is mounted on that name, which may be a link to elsewhere.
+    // Nothing is mounted under that name, but it may be a symlink.
     resolved.canonicalize().map(|target| on(table, &target)).unwrap_or_default()
 }
 
 fn on(table: &[Mount], directory: &Path) -> Vec<Mount> {
     let mut found: Vec<Mount> = table.iter().filter(|mount| mount.directory == directory).cloned().collect();
     let all = found.clone();
-    // How many of them are below it. A mount that is its own parent is the lowest of all.
+    // Sort by the number of mounts underneath. A mount that is its own parent is the lowest.
     found.sort_by_key(|mount| {
         let below = |mount: &&Mount| all.iter().find(|other| other.id == mount.parent && other.id != mount.id);
         std::iter::successors(all.iter().find(|other| other.id == mount.id), below).take(all.len()).count()
@@ -72,7 +73,7 @@ pub(super) fn innermost<'a>(tree: &'a [Mount], top: &'a Mount) -> &'a Mount {
     std::iter::successors(Some(top), child).take(tree.len()).last().unwrap_or(top)
 }
 
-/// A field of such a table or of fstab: blanks and backslashes in it are written as `\040`.
+/// Decodes a field of the mount table or of fstab, where blanks and backslashes are octal escapes such as `\040`.
 pub(super) fn unescaped(field: &[u8]) -> OsString {
     let mut bytes = Vec::with_capacity(field.len());
     let mut rest = field;

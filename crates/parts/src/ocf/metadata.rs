@@ -1,10 +1,10 @@
-//! What an agent tells about itself: its parameters, and how long each action may take.
+//! Parses an agent's metadata: its parameters and the advised timeout of each action.
 
 use std::time::Duration;
 
 use roxmltree::{Document, Node, ParsingOptions};
 
-/// The most elements that are read: over ten times what the longest agent of Debian has.
+/// The maximum number of XML nodes: over ten times that of the largest Debian agent.
 const MOST_NODES: u32 = 20_000;
 
 /// The metadata of an agent, as far as it is used here.
@@ -14,7 +14,7 @@ pub(super) struct Metadata {
     actions: Vec<Action>,
 }
 
-/// What an agent can be told.
+/// A parameter that an agent accepts.
 #[derive(Clone, Debug)]
 pub(super) struct Parameter {
     pub(super) name: String,
@@ -24,16 +24,18 @@ pub(super) struct Parameter {
 #[derive(Clone, Debug)]
 struct Action {
     name: String,
-    /// How thorough a look is. Others than 0 are never asked for here.
+    /// The check level of a monitor. Only 0 is used here.
     depth: u32,
     limit: Option<Duration>,
 }
 
 impl Metadata {
+    /// Parses the output of `meta-data`.
+    ///
     /// # Errors
-    /// It is not what an agent prints.
+    /// If it is not valid agent metadata.
     pub(super) fn read(text: &str) -> Result<Self, String> {
-        // All agents of Debian name a document type. Nothing is fetched for it.
+        // All Debian agents declare a document type. It is never fetched.
         let options = ParsingOptions { allow_dtd: true, nodes_limit: MOST_NODES, ..ParsingOptions::default() };
         let tree = Document::parse_with_options(text.trim_start(), options).map_err(|error| error.to_string())?;
         if !tree.root_element().has_tag_name("resource-agent") {
@@ -46,7 +48,7 @@ impl Metadata {
         })
     }
 
-    /// How long an action may take, as the agent advises. The longest, where it depends on the role.
+    /// The advised timeout of an action; the longest one if it differs by role.
     pub(super) fn limit(&self, action: &str) -> Option<Duration> {
         self.actions
             .iter()

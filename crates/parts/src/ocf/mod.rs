@@ -1,6 +1,7 @@
-//! Anything that an OCF resource agent can start and stop: one of the programs that Pacemaker uses, without Pacemaker.
+//! A part run by an OCF resource agent, the kind of program that Pacemaker uses. Pacemaker itself is not needed.
 //!
-//! What an agent prints is kept for the error when it fails. On success it is thrown away: agents tell what they do at every call.
+//! An agent's output is used for the error message when it fails. On success it is discarded, because agents log every
+//! call.
 
 use std::cell::{OnceCell, RefCell};
 use std::fs;
@@ -16,13 +17,13 @@ use metadata::Metadata;
 
 mod metadata;
 
-/// Where agents and the files that they share are.
+/// The root directory of the agents and their shared files.
 const ROOT: &str = if cfg!(target_os = "freebsd") { "/usr/local/lib/ocf" } else { "/usr/lib/ocf" };
-/// Where agents keep what must be forgotten when the host starts again.
+/// The directory for agents' state files, which must not survive a reboot.
 const NOTES: &str = if cfg!(target_os = "linux") { "/run/resource-agents" } else { "/var/run/resource-agents" };
-/// What agents write before the reason of a failure.
+/// The prefix with which agents print the reason for a failure.
 const REASON: &str = "ocf-exit-reason:";
-/// The share of a stop that the agent has, in percent. The rest is for saying that it was not enough.
+/// The agent's share of the stop time, in percent. The rest is for reporting a timeout.
 const STOP_PERCENT: u32 = 95;
 /// Agents reserve up to 10 s of their stop timeout for a forced stop, and round down to seconds. With less than this, pgsql skips the clean shutdown.
 const FORCE_RESERVE: Duration = Duration::from_secs(11);
@@ -30,14 +31,14 @@ const FORCE_RESERVE: Duration = Duration::from_secs(11);
 const METADATA_LIMIT: Duration = Duration::from_secs(8);
 /// The time limit of `validate-all`, and of the probe that confirms its result. Both fit into the 10 s that the daemon allows for a check.
 const QUERY_LIMIT: Duration = Duration::from_secs(4);
-/// Reading the metadata may take this fraction of the time for a stop.
+/// Reading the metadata may take the stop time divided by this.
 const QUERY_PARTS: u32 = 4;
-/// What agents are told of the time between two looks, in milliseconds. Only that it is not 0 matters to them: 0 is a first look on a node.
+/// The monitor interval reported to agents, in milliseconds. They only check that it is not 0, which means a probe.
 const INTERVAL: &str = "10000";
-/// Parameters that every agent of Debian has and none tells of: they write down what the agent does.
+/// Tracing parameters that every Debian agent accepts but none lists in its metadata.
 const ALWAYS_KNOWN: [&str; 3] = ["trace_ra", "trace_file", "trace_dir"];
 
-/// Codes that agents end with, as the OCF standard numbers them.
+/// Agent exit codes, as defined by the OCF standard.
 mod code {
     pub(super) const SUCCESS: i32 = 0;
     pub(super) const ARGUMENTS: i32 = 2;
@@ -48,7 +49,7 @@ mod code {
     pub(super) const NOT_RUNNING: i32 = 7;
     pub(super) const PROMOTED: i32 = 8;
     pub(super) const PROMOTED_FAILED: i32 = 9;
-    /// It works, and may soon not: Pacemaker's own.
+    /// Running, but may fail soon. A Pacemaker extension.
     pub(super) const DEGRADED: i32 = 190;
     pub(super) const DEGRADED_PROMOTED: i32 = 191;
 }
@@ -60,7 +61,7 @@ pub struct Ocf {
     name: String,
     parameters: Vec<(String, String)>,
     instance: String,
-    /// What it tells about itself, once it was asked: that takes some agents a second.
+    /// The agent's metadata, cached because some agents take a second to print it.
     metadata: OnceCell<Result<Metadata, String>>,
     /// The exit code and the error of `validate-all`, once it was run. `None` inside: it passed.
     validation: OnceCell<Option<(Option<i32>, String)>>,
@@ -71,10 +72,11 @@ pub struct Ocf {
 }
 
 impl Ocf {
-    /// `agent` is `PROVIDER:NAME`, such as `heartbeat:IPaddr2`, with or without `ocf:` before it. `number`: which of the agents of the resource, from 1.
+    /// `agent` is `PROVIDER:NAME`, such as `heartbeat:IPaddr2`, with or without the prefix `ocf:`. `number`: its
+    /// position among the resource's agents, from 1.
     ///
     /// # Errors
-    /// `agent` is none, or a parameter cannot be handed to one.
+    /// If the agent name or a parameter is invalid, or a parameter is given twice.
     pub fn new(
         agent: String,
         parameters: Vec<(String, String)>,
@@ -120,7 +122,7 @@ impl Ocf {
         Path::new(ROOT).join("resource.d").join(&self.provider).join(&self.name)
     }
 
-    /// The agent as people write it.
+    /// The agent's full name, `ocf:PROVIDER:NAME`.
     fn agent(&self) -> String {
         format!("ocf:{}:{}", self.provider, self.name)
     }
@@ -168,10 +170,11 @@ impl Ocf {
         self.validation().filter(|(code, _)| *code == Some(code::NOT_INSTALLED)).map(|(_, why)| why)
     }
 
-    /// The timeout that the agent is told for a stop that has `limit`.
+    /// The timeout that is reported to the agent for a stop that has `limit`.
     ///
-    /// With a short timeout, agents go straight to a forced stop. So a planned stop reports enough to leave half of `limit` for the clean one, but no
-    /// more than the agent advises. If the agent overruns `limit` as a result, the retry reports the true value.
+    /// With a short timeout, agents go straight to a forced stop. So a planned stop reports enough to leave half of
+    /// `limit` for the clean one, but no more than the agent advises. If the agent overruns `limit` as a result, the
+    /// retry reports the true value.
     fn reported_stop_timeout(&self, limit: Duration) -> Duration {
         let wanted = FORCE_RESERVE + limit / 2;
         if !self.is_stop_planned || wanted <= limit {
@@ -185,11 +188,12 @@ impl Ocf {
     fn call(&self, action: &str, more: &[(&str, &str)], within: Option<Duration>) -> Result<Ended, String> {
         self.check_installed()?;
         let program = self.program();
-        // The package makes it at boot, but not in containers. Agents that need it tell when it is missing.
+        // The package creates this directory at boot, but not in containers. An agent that needs it reports if it is
+        // missing.
         let _ = fs::create_dir_all(NOTES);
         let mut command = Command::new(&program);
         for (name, _) in std::env::vars_os() {
-            // Another agent may have started hastmon.
+            // hastmon may itself have been started by an agent, whose variables must not leak.
             if ["OCF_", "HA_"].iter().any(|prefix| name.as_encoded_bytes().starts_with(prefix.as_bytes())) {
                 command.env_remove(name);
             }
@@ -205,7 +209,7 @@ impl Ocf {
             ("OCF_EXIT_REASON_PREFIX", REASON),
             ("HA_RSCTMP", NOTES),
             ("HA_debug", "0"),
-            // To standard error, which is read here.
+            // Make agents log to standard error, which is captured here.
             ("HA_LOGFACILITY", "none"),
             ("HA_use_logd", "no"),
         ]);
@@ -213,12 +217,12 @@ impl Ocf {
         run(&mut command, within).map_err(|error| format!("{} cannot be run: {error}", program.display()))
     }
 
-    /// One look. `interval` 0 asks as on a node where it is not expected: what is missing there is no error.
+    /// Runs `monitor`. An `interval` of 0 makes it a probe, for which missing software or files are not an error.
     fn look(&self, interval: &str, within: Option<Duration>) -> Result<Ended, String> {
         self.call("monitor", &[("OCF_CHECK_LEVEL", "0"), ("OCF_RESKEY_CRM_meta_interval", interval)], within)
     }
 
-    /// What went wrong, with the reason that the agent gives.
+    /// The error message for a failed action, with the reason that the agent gives.
     fn failure(&self, action: &str, ended: &Ended) -> String {
         let name = &self.name;
         let what = match ended.status.map(|status| status.code()) {
@@ -254,7 +258,7 @@ impl Ocf {
 }
 
 impl Part for Ocf {
-    /// Of the agents that others stand on, the one for file systems is in use everywhere.
+    /// Only `Filesystem` is recognized: it is the most widely used agent that other parts depend on.
     fn carries_others(&self) -> bool {
         self.name == "Filesystem"
     }
@@ -293,13 +297,13 @@ impl Part for Ocf {
         Some((advised.checked_mul(100)? / STOP_PERCENT).saturating_add(Duration::from_micros(1)))
     }
 
-    /// `monitor` is not among them: agents advise 20 s and more for what takes them a moment.
+    /// `monitor` is left out: agents advise 20 s or more, although it takes only a moment.
     fn advised_limits(&self) -> Vec<(&'static str, Duration)> {
         let Ok(metadata) = self.metadata() else { return Vec::new() };
         ["start", "stop"].into_iter().filter_map(|event| Some((event, metadata.limit(event)?))).collect()
     }
 
-    /// An agent starts nothing twice, and returns when it works: the standard asks for both.
+    /// The OCF standard requires `start` to be idempotent and to return only when the service works.
     fn start(&self) -> Result<(), String> {
         let ended = self.call("start", &[], None)?;
         if ended.succeeded() { Ok(()) } else { Err(self.failure("start", &ended)) }
@@ -329,8 +333,8 @@ impl Part for Ocf {
         }
     }
 
-    /// Asks first as on the node where it runs: then agents are patient with a service that is being reloaded. What they call an error there may be
-    /// how a node without the disk of the resource looks, so they are asked again.
+    /// Runs a regular monitor first, in which agents tolerate a service that is being reloaded. An error there may only
+    /// mean that this node lacks the resource's disk, so a probe follows.
     fn status(&self) -> State {
         let ended = match self.look(INTERVAL, None) {
             Ok(ended) => ended,
@@ -355,9 +359,9 @@ fn healthy_state(ended: &Ended) -> Option<State> {
     }
 }
 
-/// What agents tell themselves apart by, also in the names of their files and containers. The first is called as the resource. Every character that
-/// all agents can bear may be in the name of a resource, too, so two hyphens keep the second one of `web` from being taken for a resource `web-2`; a colon
-/// would make it a clone of Pacemaker.
+/// The instance name, which agents also use in the names of their files and containers. The first agent gets the
+/// resource name. Any character that all agents accept is also valid in a resource name, so two hyphens keep the second
+/// agent of `web` apart from a resource `web-2`. A colon would mean a Pacemaker clone.
 fn instance(resource: &str, number: usize) -> String {
     if number > 1 { format!("{resource}--{number}") } else { resource.to_owned() }
 }
@@ -366,7 +370,7 @@ fn exit_code(ended: &Ended) -> Option<i32> {
     ended.status.and_then(|status| status.code())
 }
 
-/// Letters, digits and some other characters.
+/// Whether the text is non-empty and has only letters, digits and the characters in `others`.
 fn is_word(text: &str, others: &str) -> bool {
     !text.is_empty() && text.chars().all(|character| character.is_ascii_alphanumeric() || others.contains(character))
 }

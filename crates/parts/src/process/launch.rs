@@ -1,4 +1,4 @@
-//! The last steps before a process is the program, in that process itself.
+//! The last steps before `exec`, run in the process that becomes the program.
 
 use std::os::unix::process::CommandExt as _;
 use std::process::Command;
@@ -9,13 +9,13 @@ use super::lost::RECORD;
 use super::mark::{self, MARK};
 use super::record::Place;
 
-/// Becomes the program: in a session of its own, and on record. The words are those that [`Process`](super::Process) has added to its launcher.
-/// Returns only when that fails: why.
+/// Starts a new session, records this process and executes the program. The arguments are those that
+/// [`Process`](super::Process) added to its launcher. Returns only on failure, with the reason.
 pub fn launch(mut words: impl Iterator<Item = String>) -> String {
     let (Some(place), Some(program)) = (Place::from_words(&mut words), words.next()) else {
         return "this is a part of hastmon, and not to be started by hand".to_owned();
     };
-    // Fails only when it has one already.
+    // This fails only if the process already has its own session.
     let _ = setsid();
     let printed = rustix::fs::fstat(rustix::stdio::stderr()).map_or(0, |file| u64::try_from(file.st_size).unwrap_or(0));
     match place.enter(printed) {

@@ -1,18 +1,18 @@
-//! Looks for a program of which nothing is on record: /run may have been emptied while it runs, or hidden by another mount. That means to read what all
-//! processes of the host have, so many resources that look at once share what one of them has found.
+//! Finds a program whose record is missing, because /run was emptied or hidden by another mount while it ran. This
+//! scans all processes of the host, so resources that search at the same time share one result.
 
 use std::io;
 use std::path::Path;
 
 use super::Entry;
 
-/// The variable in which a program and all that it starts have the path of their record.
+/// The environment variable that holds the record's path in a program and all its descendants.
 pub(super) const RECORD: &str = "HASTMON_RECORD";
 
-/// What lives of the program with this record and this control group.
+/// The live processes of the program with this record path and control group.
 ///
 /// # Errors
-/// Nobody can tell.
+/// If the control group or the process table cannot be read.
 #[cfg(target_os = "linux")]
 pub(super) fn members(record: &Path, group: &str) -> io::Result<Vec<Entry>> {
     use super::table;
@@ -23,20 +23,20 @@ pub(super) fn members(record: &Path, group: &str) -> io::Result<Vec<Entry>> {
     if !near.is_empty() {
         return Ok(near);
     }
-    // It was started by a hastmon in another group: from a shell, say, and not by its unit.
+    // The program may have been started by a hastmon in another control group, for example one run from a shell.
     let all = record.ancestors().nth(2).map_or_else(search::all, search::shared)?;
     let own = all.into_iter().filter(|found| found.record == record).map(|found| found.entry);
-    // It may have ended since.
+    // The process may have exited since the scan.
     Ok(own.filter(|entry| table::find(entry.process).as_ref() == Some(entry)).collect())
 }
 
-/// Neither groups nor the environment of a process are to be seen here: without a record nothing is found.
+/// Always empty: this system shows neither control groups nor the environment of a process.
 #[cfg(not(target_os = "linux"))]
 pub(super) fn members(_record: &Path, _group: &str) -> io::Result<Vec<Entry>> {
     Ok(Vec::new())
 }
 
-/// The search, and the file in which those that come a moment later read what it has found.
+/// The process scan, and the cache file through which later searches reuse its result.
 #[cfg(target_os = "linux")]
 mod search {
     use std::fmt::Write as _;
@@ -52,7 +52,8 @@ mod search {
     use crate::process::table;
     use crate::program::now;
 
-    /// So long nobody searches again. Where a thousand resources start, that takes a minute, and a search of their host up to a second.
+    /// How long a scan result is reused. Starting a thousand resources takes a minute, and a scan of their host up to a
+    /// second.
     const HOLDS: Duration = Duration::from_secs(10);
 
     /// A process that belongs to a program.
@@ -61,9 +62,9 @@ mod search {
         pub(super) entry: Entry,
     }
 
-    /// All that lives of all programs of hastmon.
+    /// All live processes of all hastmon programs.
     pub(super) fn all() -> io::Result<Vec<Found>> {
-        // A container may have a hastmon of its own, with the same names.
+        // Skip other PID namespaces: a container may run its own hastmon with the same names.
         let space = |process: &str| fs::read_link(format!("/proc/{process}/ns/pid")).ok();
         let own = space("self");
         let found = |entry: Entry| {
@@ -73,18 +74,18 @@ mod search {
         Ok(table::all()?.into_iter().filter_map(found).collect())
     }
 
-    /// The same, found by this process or by another one a moment ago. Who comes while one searches waits for it.
+    /// Like `all`, but reuses a recent result of any process. A caller that arrives during a scan waits for it.
     pub(super) fn shared(directory: &Path) -> io::Result<Vec<Found>> {
         let Ok(mut file) = open(directory) else { return all() };
         let mut text = String::new();
-        // What cannot be read is no answer, as one that is old.
+        // An unreadable cache is treated like an expired one.
         let _ = file.read_to_string(&mut text);
         let began = now();
         if let Some(found) = parse(&text, began) {
             return Ok(found);
         }
         let found = all()?;
-        // What is not written is searched for again.
+        // If the cache cannot be written, the next caller scans again.
         let _ = file
             .set_len(0)
             .and_then(|()| file.rewind())
@@ -100,7 +101,8 @@ mod search {
         Ok(file)
     }
 
-    /// A process a line; at last, since nothing may be missing before it, when the search began.
+    /// One process per line, then the start time of the scan. That comes last, so its presence shows that the list is
+    /// complete.
     fn to_text(all: &[Found], began: Duration) -> String {
         let mut text = String::new();
         for Found { record, entry: Entry { process, session, began } } in all {
@@ -120,7 +122,8 @@ mod search {
             let (session, began) = (words.next()?.parse().ok()?, words.next()?.to_owned());
             Some(Found { record: words.next()?.into(), entry: Entry { process, session, began } })
         };
-        // The name of a record has no line breaks, whatever else may have that variable.
+        // Skip unparsable lines: a real record path has no line breaks, but another process may set the variable to
+        // anything.
         (age < HOLDS).then(|| processes.lines().filter_map(found).collect())
     }
 

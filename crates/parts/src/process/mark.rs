@@ -1,13 +1,14 @@
-//! What belongs to a program where there are no control groups: all that it starts inherits two marks. One is a variable. But a server that sets its title
-//! writes over its environment, and that of another user's process may not be read in a container. So the other one is the limit on file locks, which
-//! Linux shows to everybody and has not enforced since 2.4.
+//! Identifies a program's descendants where there are no control groups, by two marks that they inherit. One is an
+//! environment variable. But a server that sets its title overwrites its environment, and in a container another user's
+//! environment may be unreadable. So the second mark is the limit on file locks, which Linux shows to everybody and has
+//! not enforced since 2.4.
 
 use super::{Entry, table};
 
-/// The variable.
+/// The environment variable that marks a program's processes.
 pub(super) const MARK: &str = "HASTMON_PROCESS";
 
-/// What the variable has: no other process has had that number and that beginning.
+/// The variable's value: the main process's PID and start time, which are unique together.
 pub(super) fn variable(main: &Entry) -> String {
     format!("{}-{}", main.process, main.began)
 }
@@ -22,23 +23,23 @@ mod limit {
     use super::{Entry, MARK, table, variable};
     use crate::proc;
 
-    /// Bits for the beginning, in hundredths of a second since the boot: 348 years.
+    /// The bits for the start time, in hundredths of a second since boot: enough for 348 years.
     const BEGAN_BITS: u32 = 40;
 
-    /// Beyond anything that a program could need.
+    /// The limit value that encodes `main`. It is far higher than any program needs.
     fn of(main: &Entry) -> Option<u64> {
         Some(u64::try_from(main.process.as_raw_pid()).ok()? << BEGAN_BITS | main.began.parse::<u64>().ok()?)
     }
 
     /// Marks this process, which is `main`.
     pub(in super::super) fn set(main: &Entry) {
-        // Where an administrator has set a limit, the variable has to do.
+        // This fails if an administrator has set a hard limit. Then only the variable marks the program.
         let _ = setrlimit(Resource::Locks, Rlimit { current: of(main), ..getrlimit(Resource::Locks) });
     }
 
     /// Whether a process has a mark of `main`.
     pub(in super::super) fn has(entry: &Entry, main: &Entry) -> bool {
-        // Most processes of a host are older, and nothing need be read of them.
+        // Compare start times first: most processes are older than `main`, so nothing more has to be read for them.
         let began = |entry: &Entry| entry.began.parse::<u64>().ok();
         let limit = || {
             let text = String::from_utf8(proc::read(entry.process, "limits").ok()??).ok()?;

@@ -1,12 +1,13 @@
-//! A program that stays in the foreground, for hosts without a service manager. It outlives whoever has started it: which process it is stands in a
-//! file until the next boot, and what belongs to it is known by its control group, or by its session and its marks.
+//! A foreground program as a part, for hosts without a service manager. It outlives the process that started it. Its
+//! PID is kept in a state file until the next boot, and its descendants are identified by its control group, or by its
+//! session and marks.
 //!
-//! - `launch`: the last steps before it is the program
-//! - `record`: which process it is, and what of it lives
-//! - `mark`: what all that it starts inherits
-//! - `lost`: what lives of it when that is not on record
-//! - `output`: where it prints to
-//! - `table`, `ps`: the processes of a host
+//! - `launch`: the last steps before `exec`
+//! - `record`: the state file, and finding the program's live processes
+//! - `mark`: the marks that all its descendants inherit
+//! - `lost`: finding the program when the state file is missing
+//! - `output`: its log file
+//! - `table`, `ps`: the host's process table
 
 use std::io;
 use std::process::{Child, Command, ExitStatus, Stdio};
@@ -35,51 +36,53 @@ mod table;
 #[cfg(not(target_os = "linux"))]
 use ps as table;
 
-/// A program that cannot work ends within this time, as a rule. It works meanwhile, and nobody but the parts behind it waits.
+/// A program that cannot work usually exits within this time. It is already running meanwhile, and only later parts
+/// wait.
 const FIRST_STEPS: Duration = Duration::from_millis(100);
-/// Of the time to stop, in quarters, what it has to end by itself. The rest is for killing it.
+/// The quarters of the stop time allowed for a graceful exit. The rest is for killing.
 const ORDERLY_QUARTERS: u32 = 3;
-/// Of the time to stop, one part in so many is for the call to say what it has seen.
+/// The stop time divided by this is reserved for reporting the result.
 const LAST_WORDS: u32 = 10;
-/// What an earlier program has left is gone so soon after it was killed, or hangs in the kernel.
+/// The leftover processes of an earlier run exit within this time after SIGKILL, unless they hang in the kernel.
 const CLEARING: Duration = Duration::from_secs(2);
-/// The first pause between two looks at what is to end; the next are longer.
+/// The first polling interval while waiting for a process; later ones are longer.
 const FIRST_PAUSE: Duration = Duration::from_millis(1);
-/// No pause is longer: each may read what all processes of the host are.
+/// The longest polling interval. Each poll may read the host's whole process table.
 const LONGEST_PAUSE: Duration = Duration::from_millis(20);
 
-/// Its end is seen. All that it has to be looked at for is that its file does not grow without end.
+/// The check interval. An exit is detected by a trigger, so checks are needed only to limit the size of the log file.
 #[cfg(target_os = "linux")]
 const KEEPS_ITS_FILE: Duration = Duration::from_secs(600);
 
-/// A process that lives.
+/// A live process.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Entry {
     process: Pid,
     session: i32,
-    /// When it began, in whatever unit: another one that gets its number later has another beginning.
+    /// The start time, in a system-specific unit. It distinguishes a later process that reuses the PID.
     began: String,
 }
 
-/// Starts this program again, so that it calls [`launch()`] with the words that are added to the command.
+/// Builds a command that runs this executable again, so that it calls [`launch()`] with the arguments added to the
+/// command.
 pub type Launcher = fn() -> io::Result<Command>;
 
-/// Whose program it is.
+/// Identifies a program by its resource, node and position.
 #[derive(Clone, Copy, Debug)]
 pub struct Owner<'a> {
     /// The resource.
     pub resource: &'a str,
-    /// This node: several may be on one host, to try them.
+    /// This node. Several nodes may run on one host for testing.
     pub node: &'a str,
-    /// Which of the programs of the resource, from 1.
+    /// The position among the resource's programs, from 1.
     pub number: usize,
 }
 
-/// Keeps the file within bounds to which a program prints that runs, and room there for what it prints next. Cheap, and to be called
-/// several times a minute: what is kept is all that it has when others fill the file system.
+/// Limits the size of a running program's log file and reserves disk space for further output. It is cheap and should
+/// be called several times a minute, because the reserve is all that the program has if the file system fills up.
 ///
 /// # Errors
-/// What it prints is lost, or soon will be.
+/// If the program's output is being lost, or soon will be.
 pub fn keep_room(owner: Owner<'_>) -> Result<(), String> {
     Output::of(owner).limit()
 }
@@ -93,13 +96,13 @@ pub struct Process {
 }
 
 impl Process {
-    /// `words`: its path and its arguments.
+    /// `words`: the program's path and arguments.
     #[must_use]
     pub fn new(words: Vec<String>, owner: Owner<'_>, launcher: Launcher) -> Self {
         Self { words, launcher, place: Place::of(owner), output: Output::of(owner) }
     }
 
-    /// Its name in messages.
+    /// The program's path, for messages.
     fn program(&self) -> &str {
         self.words.first().map_or("", String::as_str)
     }
@@ -116,7 +119,8 @@ impl Process {
             .spawn()
     }
 
-    /// Waits until it is on record and has taken its first steps; how it has ended, if it has.
+    /// Waits until the program is recorded and its startup grace period is over. Returns its exit status if it has
+    /// exited.
     fn first_steps(&self, child: &mut Child) -> io::Result<Option<ExitStatus>> {
         let (mut since, mut interval) = (None, FIRST_PAUSE);
         while since.is_none_or(|since| now() - since < FIRST_STEPS) {
@@ -134,7 +138,7 @@ impl Process {
         Ok(None)
     }
 
-    /// Why it does not run, with what it has said last.
+    /// The error message for a program that exited right after its start, with its last output.
     fn why_ended(&self, status: ExitStatus, record: Option<&Record>, left: bool) -> String {
         let program = self.program();
         if left && status.success() {
@@ -149,7 +153,8 @@ impl Process {
         format!("{program} has ended right after its start ({status}); {words}; all of them: {}", self.output)
     }
 
-    /// Ends what is left of it: its first process first, so that it can see to the others. What still lives at that moment.
+    /// Signals the program's processes until they are gone or `until` is reached, and returns those still alive. A
+    /// signal other than KILL goes to the main process first, so that it can stop the others.
     fn end(record: &Record, signal: Signal, until: Duration) -> Result<Vec<Pid>, String> {
         let mut told = Vec::new();
         let mut interval = FIRST_PAUSE;
@@ -165,7 +170,7 @@ impl Process {
                 let next: Vec<Pid> = first.map_or_else(|| left.clone(), |first| vec![*first]);
                 for process in next {
                     if !told.contains(&process) {
-                        // It may just have ended.
+                        // The process may just have exited.
                         let _ = kill_process(process, signal);
                         told.push(process);
                     }
@@ -191,7 +196,7 @@ impl Process {
 }
 
 impl Part for Process {
-    /// What is wrong with programs is looked at where scripts are.
+    /// The program file is checked elsewhere, together with scripts.
     fn check(&self) -> Result<(), String> {
         Ok(())
     }
@@ -209,7 +214,7 @@ impl Part for Process {
             if record.runs() {
                 return Ok(());
             }
-            // It would be in the way of the new one.
+            // Leftover processes would interfere with the new instance.
             self.kill_all(&record, now() + CLEARING)?;
         }
         let not_started = |error: io::Error| format!("{} cannot be started: {error}", self.program());
@@ -227,7 +232,7 @@ impl Part for Process {
         let Some(record) = self.place.find()? else { return Ok(()) };
         let orderly = within / 4 * ORDERLY_QUARTERS;
         if let Some(process) = Self::end(&record, Signal::TERM, began + orderly)?.first() {
-            // As a script says it: the log has it.
+            // Print to stderr like a script, so that the message reaches the log.
             eprintln!(
                 "{} has not ended {:.1} s after the signal TERM, and is KILLED: if it needs longer, raise stop_timeout",
                 table::name(*process),
@@ -242,7 +247,7 @@ impl Part for Process {
         self.kill_all(&record, now() + within - within / LAST_WORDS)
     }
 
-    /// Keeps what it prints within bounds, too, and the record.
+    /// Also limits the log file and restores a missing record.
     fn status(&self) -> State {
         let record = match self.place.find() {
             Ok(Some(record)) => record,
@@ -267,7 +272,7 @@ impl Part for Process {
     #[cfg(target_os = "linux")]
     fn watch(&self, runs: bool) -> Watch {
         if !runs {
-            // Nobody else starts it.
+            // Nothing else starts the program, so there is nothing to watch.
             return Watch { signs: Vec::new(), enough_for: KEEPS_ITS_FILE };
         }
         let found = self.place.read().ok().flatten().and_then(|record| Some((record.watch()?, record)));
@@ -279,7 +284,7 @@ impl Part for Process {
         let record = self.place.read().ok()??;
         let words = self.output.since(record.printed_before);
         let program = self.program();
-        // It is nobody's child: how it has ended is known to the system alone.
+        // The program is not our child, so its exit status is not available.
         Some(if words.is_empty() {
             format!(
                 "{program} has ended, and has said nothing in {}: the kernel may have killed it, when memory was short: journalctl -k, or dmesg",
@@ -291,22 +296,22 @@ impl Part for Process {
     }
 }
 
-/// Whether the process of this number lives.
+/// Whether a process with this PID is alive.
 #[cfg(target_os = "linux")]
 pub(crate) fn is_alive(process: Pid) -> bool {
     table::find(process).is_some()
 }
 
-/// How long after the boot a process has begun.
+/// The start time of a process, since boot.
 #[cfg(target_os = "linux")]
 pub(crate) fn began(process: Pid) -> Option<Duration> {
-    /// Parts of a second in which Linux tells it, on every machine.
+    /// Clock ticks per second in /proc, the same on every Linux machine.
     const PARTS: u32 = 100;
     let ticks: u64 = table::find(process)?.began.parse().ok()?;
     Some(Duration::from_secs(ticks) / PARTS)
 }
 
-/// The name of one of several programs: the first has none of its own.
+/// Appends the number to a name, except for the first program.
 fn numbered(name: &str, number: usize) -> String {
     if number > 1 { format!("{name}-{number}") } else { name.to_owned() }
 }

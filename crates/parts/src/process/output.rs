@@ -1,5 +1,5 @@
-//! What a program prints: a file, which outlives all that hastmon is made of. It never grows without end, and has room ahead: a program that cannot
-//! write its next line may fail at all that it does.
+//! A program's log file. Output goes to a file, so that it does not depend on any hastmon process. The size is limited,
+//! and disk space is reserved ahead, because a program that cannot write its next line may fail completely.
 
 use std::fmt;
 use std::fs::{self, DirBuilder, File};
@@ -19,20 +19,21 @@ use crate::program::last_lines;
 
 use super::{Owner, numbered};
 
-/// Where administrators look for it.
+/// The log directory.
 const DIRECTORY: &str = "/var/log/hastmon";
-/// When it is larger, what stands there goes to a second file, in the place of what that has: some days of a talkative program.
+/// Above this size, the contents are moved to a second file, replacing its old contents. It holds a few days of a
+/// verbose program.
 const MOST: u64 = 16 << 20;
-/// So much room behind its end belongs to the file already: whoever fills the file system does not stop the program. It has to last until
-/// somebody keeps room again: for 20 s, in which a busy service prints some thousand lines.
+/// The disk space reserved past the end of the file, so that a full file system does not stop the program. It must last
+/// until the next reservation: 20 s, in which a busy service prints a few thousand lines.
 #[cfg(target_os = "linux")]
 const AHEAD: u64 = 256 << 10;
-/// What is left of the file when the file system is full.
+/// The size to which the file is cut when the file system is full.
 const LEAST: u64 = 64 << 10;
-/// So much of its end is looked at for the last words.
+/// The number of bytes read from the end of the file for error messages.
 const TAIL: u64 = 4096;
 
-/// The file of a program.
+/// The log file of a program.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Output(PathBuf);
 
@@ -42,7 +43,7 @@ impl Output {
         Self(Path::new(DIRECTORY).join(format!("{name}.log")))
     }
 
-    /// For the program to write to. Where there is no room for a file, what it prints is lost: no reason not to start it.
+    /// Opens the file for the program. Falls back to /dev/null, because a full disk is no reason not to start it.
     pub(super) fn open(&self) -> io::Result<File> {
         self.append().or_else(|_| File::options().write(true).open("/dev/null"))
     }
@@ -55,7 +56,7 @@ impl Output {
         if self.make_room(&mut file) {
             return Ok(file);
         }
-        // Where there is no file, the next look sees that nothing is printed to it.
+        // Move or remove the file, so that the next check notices that output is not going there.
         if file.metadata()?.len() > 0 {
             fs::rename(&self.0, self.older())?
         } else {
@@ -64,15 +65,15 @@ impl Output {
         Err(ErrorKind::StorageFull.into())
     }
 
-    /// What was printed before that.
+    /// The path of the rotated file.
     fn older(&self) -> PathBuf {
         self.0.with_extension("log.1")
     }
 
-    /// Keeps it within bounds while the program writes to it, and room for what comes next.
+    /// Limits the file's size while the program writes to it, and reserves space for further output.
     ///
     /// # Errors
-    /// What the program prints is lost, or soon will be.
+    /// If the program's output is being lost, or soon will be.
     pub(super) fn limit(&self) -> Result<(), String> {
         let opened = File::options().read(true).append(true).open(&self.0);
         let mut file = opened.map_err(|error| match error.kind() {
@@ -91,13 +92,13 @@ impl Output {
         ))
     }
 
-    /// What is too long goes to the second file.
+    /// Rotates the file by copying and truncating it, if it is too large.
     fn put_aside(&self, file: &mut File) -> io::Result<()> {
         if file.metadata()?.len() <= MOST {
             return Ok(());
         }
         match fs::copy(&self.0, self.older()) {
-            // The program goes on at its new end.
+            // The program continues to append at the new end.
             Ok(_) => file.set_len(0),
             Err(error) if is_for_room(&error) => {
                 let _ = fs::remove_file(self.older());
@@ -107,25 +108,26 @@ impl Output {
         }
     }
 
-    /// Sees to room behind the end of the file, if need be in the place of older output. Says whether there is as much as there should be.
+    /// Reserves space past the end of the file, deleting older output if necessary. Returns whether the full amount is
+    /// reserved.
     fn make_room(&self, file: &mut File) -> bool {
         reserve(file)
             || (fs::remove_file(self.older()).is_ok() && reserve(file))
             || (shorten(file).is_ok() && reserve(file))
     }
 
-    /// The program has ended: others may have the room that it did not need.
+    /// Releases the reserved space after the program has exited.
     pub(super) fn give_back(&self) {
-        // Cut off where it ends, a file loses what it has behind that.
+        // Truncating a file to its own length frees the space reserved past its end.
         let cut = || {
             let file = File::options().append(true).open(&self.0)?;
             file.set_len(file.metadata()?.len())
         };
-        // What is not given back is the next program's.
+        // On failure, the next program uses the reserved space.
         let _ = cut();
     }
 
-    /// The last words of what has been printed since the file had this length.
+    /// The last lines printed since the file had this length.
     pub(super) fn since(&self, length: u64) -> String {
         let read = || {
             let mut file = File::open(&self.0)?;
@@ -144,7 +146,7 @@ fn is_for_room(error: &io::Error) -> bool {
     matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded)
 }
 
-/// Leaves the last lines.
+/// Cuts the file down to its last lines.
 fn shorten(file: &mut File) -> io::Result<()> {
     let length = file.metadata()?.len();
     if length <= LEAST {
@@ -157,15 +159,15 @@ fn shorten(file: &mut File) -> io::Result<()> {
     file.write_all(&last)
 }
 
-/// Takes room for what comes next, unless half of it is still there. Says whether all of it could be had.
+/// Reserves space for further output, unless half of the reserve is left. Returns whether that succeeded in full.
 #[cfg(target_os = "linux")]
 fn reserve(file: &File) -> bool {
-    /// Less is no use.
+    /// The smallest useful reservation.
     const LEAST_AHEAD: u64 = 4096;
-    /// In which the size of what a file takes is told, on every file system.
+    /// The unit of `st_blocks`, on every file system.
     const BLOCK: u64 = 512;
     let (end, taken) = file.metadata().map_or((0, 0), |file| (file.len(), file.blocks() * BLOCK));
-    // To take room is a change of the file: it would look as if the program had just printed something, and keep a disk awake.
+    // Reserving modifies the file: it would look as if the program had just printed, and would keep the disk awake.
     if taken >= end + AHEAD / 2 {
         return true;
     }
@@ -173,12 +175,12 @@ fn reserve(file: &File) -> bool {
     match take(AHEAD) {
         Ok(()) => true,
         Err(Errno::NOSPC | Errno::DQUOT) => {
-            // What there is, before others take that, too.
+            // Reserve whatever is left before others take it.
             let mut less = std::iter::successors(Some(AHEAD / 2), |size| Some(size / 2));
             let _ = less.find(|size| *size < LEAST_AHEAD || take(*size).is_ok());
             false
         }
-        // Not every file system can promise something.
+        // Not every file system supports reservations.
         Err(_) => has_room_left(file),
     }
 }
@@ -188,9 +190,9 @@ fn reserve(file: &File) -> bool {
     has_room_left(file)
 }
 
-/// Whether the file system takes more from everybody.
+/// Whether the file system has free space for unprivileged users.
 fn has_room_left(file: &File) -> bool {
-    // Some have no size.
+    // Some file systems report no size.
     rustix::fs::fstatvfs(file).map_or(true, |found| found.f_bavail > 0 || found.f_blocks == 0)
 }
 
@@ -218,7 +220,7 @@ mod tests {
         file.set_len(MOST + 1).unwrap();
         output.limit().unwrap();
         assert_eq!(fs::metadata(directory.path().join("logs/web.log.1")).unwrap().len(), MOST + 1);
-        // It goes on in the same file.
+        // The program keeps writing to the same file.
         writeln!(file, "the end").unwrap();
         assert_eq!(fs::read_to_string(&output.0).unwrap(), "the end\n");
         assert_eq!(output.since(before), "the end");

@@ -1,4 +1,4 @@
-//! The processes of this host, as ps(1) shows them: FreeBSD tells programs without unsafe code nothing else.
+//! The process table from ps(1). FreeBSD offers no other source without unsafe code.
 
 use std::io;
 use std::process::Command;
@@ -8,26 +8,26 @@ use rustix::process::Pid;
 use super::Entry;
 use crate::program::{PATH, run};
 
-/// The process of this number. `None`: it has ended.
+/// The process with this PID; `None` if it has exited.
 pub(super) fn find(process: Pid) -> Option<Entry> {
     ps(&["-p", &process.to_string()]).ok()?.pop()
 }
 
-/// All of them.
+/// All live processes.
 ///
 /// # Errors
-/// `ps` cannot be started.
+/// If `ps` cannot be started.
 pub(super) fn all() -> io::Result<Vec<Entry>> {
     ps(&["-ax"])
 }
 
-/// Its name, for people.
+/// The process as named in messages: only its PID.
 #[cfg(not(target_os = "linux"))]
 pub(super) fn name(process: Pid) -> String {
     process.to_string()
 }
 
-/// Nobody is shown the environment of a process: those that have left the session are not found.
+/// Always `None`: the environment of a process is not visible, so processes that have left the session are not found.
 #[cfg(not(target_os = "linux"))]
 pub(super) const fn variable(_: Pid, _: &str) -> Option<String> {
     None
@@ -40,7 +40,7 @@ fn ps(which: &[&str]) -> io::Result<Vec<Entry>> {
     Ok(ended.output.lines().filter_map(parse).collect())
 }
 
-/// `PID SESSION STATE BEGINNING`, the last one of several words.
+/// Parses `PID SESSION STATE START`, where the start time has several words.
 fn parse(line: &str) -> Option<Entry> {
     let mut words = line.split_whitespace();
     let process = Pid::from_raw(words.next()?.parse().ok()?)?;

@@ -1,5 +1,5 @@
-//! Which process a program is, noted in a file by that process itself before it becomes the program: no moment is left at which it would run unnoticed.
-//! Where the file is gone, the program is looked for, and what is found is noted again.
+//! The state file that identifies a program's process. The process writes it itself before `exec`, so the program never
+//! runs unrecorded. If the file is missing, the program is searched for and recorded again.
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write as _};
@@ -19,17 +19,18 @@ use crate::names::{directory_of, file_name, run_directory};
 use super::mark::{self, MARK};
 use super::{Entry, Owner, lost, numbered, table};
 
-/// In the place of a record: it was stopped, or looked for and not found. An empty file says nothing, as one that is missing.
+/// The file contents when the program was stopped, or searched for and not found. An empty file means unknown, like a
+/// missing one.
 const STOPPED: &str = "stopped\n";
 
-/// Where a program is on record, and the name of its control group.
+/// The path of a program's record, and the name of its control group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Place {
     pub(super) record: PathBuf,
     group: String,
 }
 
-/// What the file of a program says.
+/// The contents of a program's record file.
 enum Noted {
     Started(Record),
     Stopped,
@@ -41,7 +42,7 @@ enum Noted {
 pub(super) struct Record {
     pub(super) main: Pid,
     began: String,
-    /// So much stood in the file with its output before.
+    /// The size of the log file when the program started.
     pub(super) printed_before: u64,
     group: Option<PathBuf>,
 }
@@ -54,17 +55,17 @@ impl Place {
         Self { record: directory.join(name), group }
     }
 
-    /// As words of a command.
+    /// The record path and group name as command-line arguments.
     pub(super) fn words(&self) -> [String; 2] {
         [self.record.display().to_string(), self.group.clone()]
     }
 
-    /// From those.
+    /// Parses the record path and group name from command-line arguments.
     pub(super) fn from_words(words: &mut impl Iterator<Item = String>) -> Option<Self> {
         Some(Self { record: words.next()?.into(), group: words.next()? })
     }
 
-    /// What is on record. Quick, and for who knows that it is there.
+    /// Reads the record without searching for the program. Use it when the file is known to exist.
     pub(super) fn read(&self) -> Result<Option<Record>, String> {
         Ok(if let Noted::Started(record) = self.noted()? { Some(record) } else { None })
     }
@@ -80,10 +81,11 @@ impl Place {
         }
     }
 
-    /// What was started and not stopped since, whether that is on record or not; `None`: nothing of it runs. Afterwards it is on record.
+    /// The record of the started program, found by a search if the file is missing; `None` if nothing of it runs. The
+    /// result of a search is recorded.
     ///
     /// # Errors
-    /// Nobody can tell.
+    /// If the file is unreadable or the search fails.
     pub(super) fn find(&self) -> Result<Option<Record>, String> {
         match self.noted()? {
             Noted::Started(record) => return Ok(Some(record)),
@@ -94,27 +96,27 @@ impl Place {
             format!("{} is gone, and nobody can tell what runs without it: {error}", self.record.display())
         })?;
         let found = self.record_of(&members);
-        // Where it cannot be written, the next look searches again.
+        // If the file cannot be written, the next check searches again.
         let _ = self.note_again(found.as_ref().map_or_else(|| STOPPED.to_owned(), Record::text).as_bytes());
         Ok(found)
     }
 
-    /// The record of a program of which these live.
+    /// Reconstructs the record of a program from its live processes.
     fn record_of(&self, members: &[Entry]) -> Option<Record> {
-        // The first process may have ended: those that it has left know which it was.
+        // The main process may have exited, but the mark on its descendants identifies it.
         let marked = members.iter().find_map(|entry| {
             let mark = table::variable(entry.process, MARK)?;
             let (main, began) = mark.split_once('-')?;
             Some((Pid::from_raw(main.parse().ok()?)?, began.to_owned()))
         });
-        // Programs may clear their environment. The first process has begun a session.
+        // Programs may clear their environment. The main process is then found as the session leader.
         let leader = || members.iter().find(|entry| entry.session == entry.process.as_raw_pid()).or(members.first());
         let (main, began) = marked.or_else(|| leader().map(|entry| (entry.process, entry.began.clone())))?;
         let group = members.iter().find_map(|entry| self.group_of(entry.process));
         Some(Record { main, began, printed_before: 0, group })
     }
 
-    /// Not over what a start that was cut short, and has gone on, notes at this moment.
+    /// Restores the record, unless an interrupted start that has continued is writing it right now.
     fn note_again(&self, text: &[u8]) -> io::Result<()> {
         self.record.parent().map_or(Ok(()), fs::create_dir_all)?;
         let mut file = File::options().create(true).truncate(false).write(true).open(&self.record)?;
@@ -122,11 +124,12 @@ impl Place {
         if matches!(self.noted(), Ok(Noted::Nothing)) { file.write_all(text) } else { Ok(()) }
     }
 
-    /// Puts this process on record, in a control group of its own where that can be had. What it starts from now on belongs to it. The file that
-    /// comes with it must be open until this process is the program: it keeps others from doing the same, as a start that was cut short may do.
+    /// Records this process and moves it into its own control group, if possible. Its descendants then belong to it.
+    /// Keep the returned file open until `exec`: its lock excludes other launchers, such as one left from an
+    /// interrupted start.
     ///
     /// # Errors
-    /// The file cannot be written, or another process is on record and runs.
+    /// If the file cannot be written, or another recorded process is running.
     pub(super) fn enter(&self, printed_before: u64) -> io::Result<(Record, File)> {
         self.record.parent().map_or(Ok(()), fs::create_dir_all)?;
         let mut file = File::options().create(true).truncate(false).write(true).open(&self.record)?;
@@ -139,7 +142,7 @@ impl Place {
             return Err(io::Error::other("the system does not show this process"));
         };
         let record = Record { main: process, began, printed_before, group: self.join_group() };
-        // Over what stood there: at no moment there is nothing.
+        // Overwrite in place, so that the file is never empty.
         file.write_all(record.text().as_bytes())?;
         Ok((record, file))
     }
@@ -167,10 +170,10 @@ impl Place {
         None
     }
 
-    /// Nothing of it is left.
+    /// Records that the program has stopped, and removes its control group.
     pub(super) fn forget(&self, record: &Record) -> Result<(), String> {
         record.remove_group();
-        // Not removed: somebody may be about to write to it.
+        // The file is not removed, because another process may be about to write to it.
         let noted = File::options().write(true).open(&self.record).and_then(|mut file| {
             file.write_all(STOPPED.as_bytes())?;
             file.set_len(u64::try_from(STOPPED.len()).unwrap_or_default())
@@ -198,31 +201,31 @@ impl Record {
         format!("{} {} {} {group}\n", self.main, self.began, self.printed_before)
     }
 
-    /// Its first process, which has begun a session.
+    /// The main process, which is the session leader.
     pub(super) fn first(&self) -> Entry {
         Entry { process: self.main, session: self.main.as_raw_pid(), began: self.began.clone() }
     }
 
-    /// Whether it is the child of this number.
+    /// Whether the main process is the child with this PID.
     pub(super) fn is_of(&self, child: u32) -> bool {
         u32::try_from(self.main.as_raw_pid()) == Ok(child)
     }
 
-    /// Whether its first process lives.
+    /// Whether the main process is alive.
     pub(super) fn runs(&self) -> bool {
         table::find(self.main).is_some_and(|found| found.began == self.began)
     }
 
-    /// A descriptor that becomes readable when its first process ends.
+    /// A descriptor that becomes readable when the main process exits.
     #[cfg(target_os = "linux")]
     pub(super) fn watch(&self) -> Option<OwnedFd> {
         pidfd_open(self.main, PidfdFlags::NONBLOCK).ok()
     }
 
-    /// All that lives of it.
+    /// All live processes of the program.
     ///
     /// # Errors
-    /// Nobody can tell.
+    /// If the control group or the process table cannot be read.
     pub(super) fn left(&self) -> Result<Vec<Pid>, String> {
         let unclear = |error: io::Error| format!("nobody can tell what is left of process {}: {error}", self.main);
         #[cfg(target_os = "linux")]
@@ -231,7 +234,7 @@ impl Record {
         }
         let all = table::all().map_err(unclear)?;
         let main = self.first();
-        // The number of a session is nobody else's as long as one of it lives.
+        // A session id is not reused while any process of that session is alive.
         let is_others = all.iter().any(|entry| entry.process == self.main && entry.began != self.began);
         let is_own = |entry: &Entry| (entry.session == main.session && !is_others) || mark::has(entry, &main);
         Ok(all.into_iter().filter(is_own).map(|entry| entry.process).collect())
@@ -245,13 +248,13 @@ impl Record {
     #[cfg(not(target_os = "linux"))]
     const fn remove_group(&self) {}
 
-    /// Kills these, which are all that lives of it.
+    /// Kills the program's processes, which are listed in `left`.
     pub(super) fn kill(&self, left: &[Pid]) {
         #[cfg(target_os = "linux")]
         if let Some(group) = &self.group {
             return control_group::kill_in(group);
         }
-        // Each may just have ended.
+        // Ignore errors: a process may just have exited.
         left.iter().for_each(|process| _ = kill_process(*process, Signal::KILL));
     }
 }

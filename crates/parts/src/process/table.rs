@@ -1,4 +1,4 @@
-//! The processes of this host, as Linux shows them.
+//! The process table on Linux.
 
 use std::io;
 
@@ -8,20 +8,20 @@ use super::Entry;
 pub(super) use crate::proc::name;
 use crate::proc::{self, Stat};
 
-/// The process of this number. `None`: it has ended.
+/// The process with this PID; `None` if it has exited.
 pub(super) fn find(process: Pid) -> Option<Entry> {
     entry(process, proc::stat(process).ok()??)
 }
 
-/// All of them.
+/// All live processes.
 ///
 /// # Errors
-/// /proc cannot be read.
+/// If /proc cannot be read.
 pub(super) fn all() -> io::Result<Vec<Entry>> {
     proc::all()?.filter_map(|process| process.map(find).transpose()).collect()
 }
 
-/// What a variable has in the environment of a process.
+/// The value of an environment variable of a process.
 pub(super) fn variable(process: Pid, name: &str) -> Option<String> {
     let environment = proc::read(process, "environ").ok()??;
     let mut values = environment.split(|byte| *byte == 0).filter_map(|entry| entry.strip_prefix(name.as_bytes()));
@@ -30,7 +30,7 @@ pub(super) fn variable(process: Pid, name: &str) -> Option<String> {
 }
 
 fn entry(process: Pid, stat: Stat) -> Option<Entry> {
-    // Its first thread may end before the others.
+    // The main thread may exit before the others.
     let lives = !stat.has_ended || stat.threads > 1;
     lives.then_some(Entry { process, session: stat.session, began: stat.began })
 }

@@ -1,4 +1,4 @@
-//! Runs a program of the service manager and takes down what it says, for as long as there is time.
+//! Runs a service manager program with a deadline and captures its output.
 
 use std::env;
 use std::ffi::{OsStr, OsString};
@@ -8,32 +8,32 @@ use std::time::Duration;
 use crate::program::{self, PATH};
 pub(super) use crate::program::{now, pause};
 
-/// Of the time to stop, in quarters, what a unit has to end by itself. The rest is for killing it.
+/// The quarters of the stop time allowed for a graceful exit. The rest is for killing.
 const ORDERLY_QUARTERS: u32 = 3;
-/// Of the time to stop, one part in so many is for the last look, and another for the call to say what it has seen.
+/// The stop time divided by this is reserved twice: for the final check, and for reporting the result.
 const LAST_WORDS: u32 = 20;
 
-/// Until when a unit may end by itself, until when it is killed, and until when is looked at what is left: moments of `now`.
+/// The three deadlines of a stop, on the clock of `now`: for the graceful exit, for killing, and for the final check.
 pub(super) fn moments(within: Duration) -> [Duration; 3] {
     let began = now();
     let last_look = began + within - within / LAST_WORDS;
     [began + within / 4 * ORDERLY_QUARTERS, last_look - within / LAST_WORDS, last_look]
 }
 
-/// How a program has ended, and what it said on either of its outputs.
+/// A program's exit status with its combined stdout and stderr.
 pub(super) struct Said {
     pub(super) status: ExitStatus,
     pub(super) text: String,
 }
 
 impl Said {
-    /// Its first line, without its full stop. Those after it tell where to read more.
+    /// The first line, without its full stop. Later lines only say where to read more.
     pub(super) fn first_line(&self) -> &str {
         self.text.lines().map(str::trim).find(|line| !line.is_empty()).unwrap_or_default().trim_end_matches('.')
     }
 }
 
-/// The directories that programs are looked for in: those of this process, then the usual ones.
+/// The search path for programs: this process's `PATH`, then the standard directories.
 pub(super) fn search_path() -> OsString {
     let mut path = env::var_os("PATH").unwrap_or_default();
     if !path.is_empty() {
@@ -43,17 +43,17 @@ pub(super) fn search_path() -> OsString {
     path
 }
 
-/// Runs a program to its end, or until a moment of `now`: then it is killed.
+/// Runs a program to completion, or kills it at the deadline `until` on the clock of `now`.
 ///
 /// # Errors
-/// It cannot be started, or has not ended in time.
+/// If it cannot be started or times out.
 pub(super) fn run(path: &OsStr, program: &str, args: &[&str], until: Option<Duration>) -> Result<Said, String> {
     let mut command = Command::new(program);
     command.args(args).env("PATH", path).env("LC_ALL", "C").env("SYSTEMD_COLORS", "0");
     let ended = program::run(&mut command, until.map(|until| until.saturating_sub(now())))
         .map_err(|error| format!("{program} cannot be started: {error}"))?;
     let late = || {
-        // Without its options, which are for nobody to read.
+        // Leave out the options, which only clutter the message.
         let words: Vec<&str> = args.iter().copied().filter(|word| !word.starts_with('-')).collect();
         format!("\"{program} {}\" has not ended in time", words.join(" "))
     };

@@ -1,8 +1,8 @@
-//! What keeps everybody but hastmon from starting a unit: a drop-in that wants a file, and the file, which is there while hastmon lets the unit run.
-//! Both are gone after a boot.
+//! Prevents everybody but hastmon from starting a unit. A drop-in requires a permission file, which exists only while
+//! hastmon lets the unit run. Neither survives a reboot.
 //!
 //! A service gets a second drop-in, because systemd 254 and later do not check conditions on an automatic restart. It
-//! is a file of its own, since a worker of an earlier release rewrites the first one whenever its text differs.
+//! is a separate file, since a worker of an earlier release rewrites the first one whenever its text differs.
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, ErrorKind, Write as _};
@@ -11,24 +11,24 @@ use std::path::{Path, PathBuf};
 
 use crate::names::{directory_of, file_name};
 
-/// The last of a unit's drop-ins by name, so that none of an administrator's takes back what it says.
+/// The drop-in's name. It sorts last, so that no administrator's drop-in overrides it.
 pub(super) const NAME: &str = "zz-hastmon.conf";
 /// The second drop-in of a service.
 const SERVICE_NAME: &str = "zz-hastmon-restart.conf";
 /// The setting in the first drop-in that names the permission file.
 const CONDITION: &str = "ConditionPathExists=";
-/// The beginning of the name of a permission file.
+/// The name prefix of a permission file.
 const PERMISSION: &str = "may-run-";
 
-/// The files of one resource and one unit.
+/// The drop-ins and state files of one unit in one resource.
 pub(super) struct Guard {
-    /// Where systemd reads what is gone after a boot.
+    /// systemd's runtime unit directory, which is cleared at boot.
     units: PathBuf,
     /// The directory of the resource.
     directory: PathBuf,
     /// Exists while the unit may run.
     permission: PathBuf,
-    /// Exists while something of a unit that was killed may still run outside of it.
+    /// Exists while something of a killed unit, such as a container, may still run outside of it.
     pub(super) debts: PathBuf,
     /// Names the daemon that has the unit in its configuration.
     owner: PathBuf,
@@ -45,7 +45,7 @@ pub(super) fn all(run: &Path) -> Vec<(String, PathBuf)> {
     fs::read_dir(run.join("systemd/system")).into_iter().flatten().flatten().filter_map(guarded).collect()
 }
 
-/// Writes a file that only root can read: notes may hold the variables of a unit.
+/// Writes a file that only root can read, because state files may hold a unit's environment variables.
 pub(super) fn write_private(path: &Path, text: &str) -> Result<(), String> {
     let directory = path.parent().map_or(Ok(()), fs::create_dir_all);
     let file =
@@ -55,7 +55,7 @@ pub(super) fn write_private(path: &Path, text: &str) -> Result<(), String> {
 }
 
 impl Guard {
-    /// `run` is /run, where nothing outlives a boot.
+    /// `run` is /run, which is cleared at boot.
     pub(super) fn new(run: &Path, resource: &str, unit: &str) -> Self {
         Self::at(run, directory_of(run, resource), &file_name(unit), resource)
     }
@@ -101,12 +101,13 @@ impl Guard {
         self.units.join(format!("{unit}.d")).join(NAME)
     }
 
-    /// Writes the drop-in of a unit. Tells whether that has changed anything.
+    /// Writes the drop-in of a unit. Returns whether it changed.
     pub(super) fn write(&self, unit: &str) -> Result<bool, String> {
         replace(&self.path(unit), &self.text(), unit)
     }
 
-    /// The same for the second drop-in, if the unit is a service. `has_own_root`: hastmon's commands could not run in it.
+    /// Writes the second drop-in, if the unit is a service, and returns whether it changed. `has_own_root`: hastmon's
+    /// commands could not run in it.
     pub(super) fn write_service_drop_in(&self, unit: &str, has_own_root: bool) -> Result<bool, String> {
         if !unit.ends_with(".service") {
             return Ok(false);
@@ -155,7 +156,7 @@ impl Guard {
         self.directory.join(format!("failed-{}", file_name(unit)))
     }
 
-    /// From now on the unit may be started, by systemd itself after a crash, too. `lines`: its first notes.
+    /// Allows the unit to start, including automatic restarts by systemd. `lines`: the initial run state.
     pub(super) fn permit(&self, lines: &[String]) -> Result<(), String> {
         write_private(&self.permission, &lines.join("\n")).map_err(|why| format!("nothing is started, because {why}"))
     }
@@ -165,10 +166,11 @@ impl Guard {
         self.permission.exists()
     }
 
-    /// Notes what is to be known of the run without asking anybody. Whether that stands there now.
+    /// Saves the run state in the permission file, so that it is available without systemd. Returns whether the file
+    /// now has it.
     pub(super) fn note_run(&self, lines: &[String]) -> bool {
         let text = lines.join("\n");
-        // Without the notes systemd is asked. Whoever has taken the permission back has the last word.
+        // Without a saved state, systemd is queried instead. A revoked permission must stay revoked.
         match fs::read_to_string(&self.permission) {
             Ok(noted) if noted == text => true,
             // The file is never created here: the permission may have been withdrawn since it was read.
@@ -180,17 +182,17 @@ impl Guard {
         }
     }
 
-    /// All that is noted.
+    /// All lines of the saved run state.
     pub(super) fn notes(&self) -> Vec<String> {
         self.noted(|_| true)
     }
 
-    /// The groups, if they are known.
+    /// The saved control groups, if any.
     pub(super) fn groups(&self) -> Vec<String> {
         self.noted(|line| line.starts_with('/'))
     }
 
-    /// The numbers of the main processes.
+    /// The saved PIDs of the main processes.
     pub(super) fn main_processes(&self) -> Vec<String> {
         self.noted(|line| line.starts_with(|first: char| first.is_ascii_digit()))
     }
@@ -200,25 +202,26 @@ impl Guard {
         text.lines().filter(|line| is_wanted(line)).map(Into::into).collect()
     }
 
-    /// Notes what is still to be ended, which outlives the permission. Whoever cannot write here cannot take the permission back either, and says so.
+    /// Records what still has to be stopped; this outlives the permission. A write error is ignored, because revoking
+    /// the permission then fails too and is reported.
     pub(super) fn owe(&self, lines: &[String]) {
         if !lines.is_empty() {
             let _ = write_private(&self.debts, &lines.join("\n"));
         }
     }
 
-    /// What is still to be ended.
+    /// The recorded things that still have to be stopped.
     pub(super) fn owed(&self) -> Vec<String> {
         fs::read_to_string(&self.debts).unwrap_or_default().lines().map(Into::into).collect()
     }
 
-    /// All of it has ended.
+    /// Clears the pending cleanup, once everything has stopped.
     pub(super) fn settle(&self) -> Result<(), String> {
         gone(fs::remove_file(&self.debts))
             .map_err(|error| format!("{} cannot be removed: {error}", self.debts.display()))
     }
 
-    /// From now on nothing starts the unit.
+    /// Revokes the permission, so that nothing can start the unit.
     pub(super) fn forbid(&self) -> Result<(), String> {
         gone(fs::remove_file(&self.permission)).map_err(|error| {
             format!("{} cannot be removed, so others may start the unit: {error}", self.permission.display())
@@ -258,12 +261,12 @@ ExecStopPost=-+/bin/sh -c 'test "$$SERVICE_RESULT" = success || echo "$$INVOCATI
     }
 }
 
-/// A path in a unit file, where a percent sign begins a specifier.
+/// Escapes a path for a unit file, where a percent sign begins a specifier.
 fn escaped(path: &Path) -> String {
     path.display().to_string().replace('%', "%%")
 }
 
-/// Writes a drop-in as a whole or not at all. Tells whether that has changed anything.
+/// Writes a drop-in atomically. Returns whether it changed.
 fn replace(path: &Path, text: &str, unit: &str) -> Result<bool, String> {
     if fs::read_to_string(path).is_ok_and(|now| now == text) {
         return Ok(false);
@@ -278,7 +281,7 @@ fn replace(path: &Path, text: &str, unit: &str) -> Result<bool, String> {
     Ok(true)
 }
 
-/// That there is nothing to remove is as good as removing it.
+/// Treats a missing file as successfully removed.
 fn gone(removed: io::Result<()>) -> io::Result<()> {
     removed.or_else(|error| if error.kind() == ErrorKind::NotFound { Ok(()) } else { Err(error) })
 }

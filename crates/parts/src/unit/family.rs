@@ -1,18 +1,19 @@
-//! What systemd tells of a unit and of those that are part of it (`PartOf=`), as the clusters of Debian's postgresql.service are: they stop with it,
-//! so they are guarded, started and looked at with it. What a socket, a timer or a path starts is part of that, too, though systemd would let it run on.
+//! The state that systemd reports for a unit and its members (`PartOf=`), such as the clusters of Debian's
+//! postgresql.service. Members stop with the unit, so they are guarded, started and checked with it. A unit triggered
+//! by a socket, timer or path also counts as a member, although systemd would leave it running.
 
 use std::collections::BTreeMap;
 
 use crate::{State, control_group};
 
-/// What systemd is asked for.
+/// The properties requested from systemd.
 pub(super) const PROPERTIES: &str = "Id,LoadState,LoadError,UnitFileState,ActiveState,SubState,Result,ExecMainStatus,MainPID,NRestarts,Restart,Type,RemainAfterExit,CanStart,\
     ControlGroup,DropInPaths,NeedDaemonReload,InvocationID,Wants,Requires,BindsTo,WantedBy,RequiredBy,ConsistsOf,Triggers,\
     ExecStart,ExecStop,ExecStopEx,ExecStopPost,Job,ActiveExitTimestampMonotonic,RootDirectory,RootImage,\
     Names,FragmentPath,PartOf,Upholds,BoundBy,UpheldBy,TriggeredBy,StopWhenUnneeded,\
     WorkingDirectory,Environment,EnvironmentFiles,User,Group,SupplementaryGroups";
 
-/// Before each line of a note that tells how often systemd has started a unit again.
+/// The prefix of a saved line that holds a unit's restart count.
 const RESTARTS: &str = "restarts ";
 
 /// Not a property of systemd: set on a unit that systemd is restarting.
@@ -22,7 +23,7 @@ const RESTARTING: &str = "Restarting";
 const COMMAND_BEGIN: &str = "argv[]=";
 const COMMAND_END: &str = " ; ignore_errors=";
 
-/// Started at each boot, or by what is.
+/// Targets that are started at each boot, directly or indirectly.
 const BOOT_TARGETS: [&str; 10] = [
     "default.target",
     "graphical.target",
@@ -36,12 +37,12 @@ const BOOT_TARGETS: [&str; 10] = [
     "remote-fs.target",
 ];
 
-/// What `systemctl show` tells of one unit.
+/// The properties of one unit, from `systemctl show`.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Shown(BTreeMap<String, String>);
 
 impl Shown {
-    /// What it tells of several: a line for each property, and an empty one between two units.
+    /// Parses the output for several units: one line per property, and an empty line between units.
     pub(super) fn parse(text: &str) -> Vec<Self> {
         let blocks = text.split("\n\n").map(|block| {
             let mut all = BTreeMap::<String, String>::new();
@@ -54,7 +55,7 @@ impl Shown {
         blocks.filter(|shown| !shown.id().is_empty()).collect()
     }
 
-    /// A property, or nothing where this systemd does not know it.
+    /// The value of a property; empty if this systemd does not know it.
     pub(super) fn get(&self, property: &str) -> &str {
         self.0.get(property).map_or("", String::as_str)
     }
@@ -73,17 +74,17 @@ impl Shown {
             .chain(others.map(|(property, value)| format!("{property}={value}")))
     }
 
-    /// The name that systemd has for it, whatever alias was asked for.
+    /// The unit's canonical name, even if an alias was requested.
     pub(super) fn id(&self) -> &str {
         self.get("Id")
     }
 
-    /// The values of properties that are lists, of names or paths.
+    /// The elements of list properties, which are names or paths.
     pub(super) fn values(&self, properties: &[&str]) -> impl Iterator<Item = String> {
         properties.iter().flat_map(|property| unquoted(self.get(property)))
     }
 
-    /// Names of units that it starts when there is work for them.
+    /// The units that this socket, timer or path unit triggers.
     fn triggers(&self) -> impl Iterator<Item = String> {
         let is_trigger = [".socket", ".timer", ".path"].iter().any(|kind| self.id().ends_with(kind));
         self.values(&["Triggers"]).filter(move |_| is_trigger)
@@ -93,7 +94,7 @@ impl Shown {
         self.values(&["Wants", "Requires", "BindsTo"]).any(|name| name == other.id())
     }
 
-    /// A target of the boot starts it, or it is the default target.
+    /// Whether a boot target starts this unit, or it is itself one.
     pub(super) fn is_of_boot(&self) -> bool {
         self.values(&["WantedBy", "RequiredBy", "UpheldBy", "Names"]).any(|name| BOOT_TARGETS.contains(&&*name))
     }
@@ -108,17 +109,18 @@ impl Shown {
         matches!(self.get("SubState"), "exited" | "mounted")
     }
 
-    /// Does its work and ends: it is never seen to run.
+    /// Whether this is a oneshot service without `RemainAfterExit`, which is never seen running.
     pub(super) fn is_over_at_once(&self) -> bool {
         self.get("Type") == "oneshot" && self.get("RemainAfterExit") == "no"
     }
 
-    /// systemd takes it for started before it has done anything.
+    /// Whether systemd reports the unit as started before the program is ready.
     pub(super) fn is_started_unseen(&self) -> bool {
         matches!(self.get("Type"), "simple" | "idle" | "exec")
     }
 
-    /// The command lines of such a property, as far as they can be told: `{ path=/bin/a ; argv[]=/bin/a -b c ; ignore_errors=no ; ... }`.
+    /// The command lines in a property such as `ExecStart`, as far as they can be parsed: `{ path=/bin/a ;
+    /// argv[]=/bin/a -b c ; ignore_errors=no ; ... }`.
     pub(super) fn commands(&self, property: &str) -> impl Iterator<Item = &str> {
         self.get(property).split(COMMAND_BEGIN).skip(1).filter_map(|rest| Some(rest.split_once(COMMAND_END)?.0))
     }
@@ -134,19 +136,20 @@ impl Shown {
         self.set(property, &lines.flat_map(|line| [COMMAND_BEGIN, line, COMMAND_END]).collect::<String>());
     }
 
-    /// How often systemd has started it again after an end that nobody has asked for; the count begins anew with each `systemctl start`.
+    /// The saved line with the unit's count of automatic restarts. Each `systemctl start` resets the count.
     fn restarts(&self) -> String {
         format!("{RESTARTS}{} {}", self.id(), self.get("NRestarts"))
     }
 
-    /// Whether systemd has started it again since these notes were written. `systemctl restart` sets the count to 0.
+    /// Whether systemd has restarted the unit automatically since this state was saved. `systemctl restart` sets the
+    /// count to 0.
     pub(super) fn was_restarted_since(&self, noted: &[String]) -> bool {
         let (now, name) = (self.restarts(), format!("{RESTARTS}{} ", self.id()));
         noted.iter().any(|before| before.starts_with(&name) && *before != now)
             && !matches!(self.get("NRestarts"), "" | "0")
     }
 
-    /// Makes it count as running until it is read again.
+    /// Makes the unit count as running until it is read again.
     pub(super) fn mark_restarting(&mut self) {
         self.set(RESTARTING, "yes");
     }
@@ -155,12 +158,12 @@ impl Shown {
         matches!(self.get("ActiveState"), "active" | "reloading" | "refreshing")
     }
 
-    /// Whether it is meant to end now and then, and to be started again by systemd, as workers are that begin afresh after a while.
+    /// Whether the unit is meant to exit now and then and be restarted by systemd, like a periodically recycled worker.
     pub(super) fn may_end(&self) -> bool {
         matches!(self.get("Restart"), "always" | "on-success")
     }
 
-    /// Whether it works, and when it does not, whether something of it is left.
+    /// The unit's state, including whether processes remain after it has stopped.
     pub(super) fn state(&self) -> State {
         let id = self.id();
         match self.get("ActiveState") {
@@ -187,7 +190,7 @@ impl Shown {
         }
     }
 
-    /// How it has ended, in the words of systemd.
+    /// The unit's result and exit status, in systemd's terms.
     pub(super) fn outcome(&self) -> String {
         match (self.get("Result"), self.get("ExecMainStatus")) {
             (result, "" | "0") => format!("Result={result}"),
@@ -196,7 +199,8 @@ impl Shown {
     }
 }
 
-/// The values of a list. `systemctl` quotes for a shell what has a character that is special to one, such as the backslash of an escaped name.
+/// Splits a list. `systemctl` quotes values that have special shell characters, such as the backslash of an escaped
+/// name.
 fn unquoted(list: &str) -> Vec<String> {
     let (mut values, mut value, mut is_quoted) = (Vec::new(), String::new(), false);
     let mut rest = list.chars();
@@ -213,7 +217,7 @@ fn unquoted(list: &str) -> Vec<String> {
     values
 }
 
-/// A unit and those that are part of it.
+/// A unit and its members.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Family {
     pub(super) unit: Shown,
@@ -221,17 +225,17 @@ pub(super) struct Family {
 }
 
 impl Family {
-    /// The unit first.
+    /// All units, the main one first.
     pub(super) fn all(&self) -> impl Iterator<Item = &Shown> {
         std::iter::once(&self.unit).chain(&self.members)
     }
 
-    /// The same, to change them.
+    /// All units, mutably.
     pub(super) fn all_mut(&mut self) -> impl Iterator<Item = &mut Shown> {
         std::iter::once(&mut self.unit).chain(&mut self.members)
     }
 
-    /// Names of units that are part of these, and not yet among them.
+    /// The names of members that have not been loaded yet.
     pub(super) fn missing(&self) -> Vec<String> {
         let mut missing: Vec<String> =
             self.all().flat_map(|unit| unit.values(&["ConsistsOf"]).chain(unit.triggers())).collect();
@@ -241,12 +245,12 @@ impl Family {
         missing
     }
 
-    /// Has to run when the unit does: others that are part of it may be off.
+    /// Whether a member must run when the unit does. Other members may be off.
     pub(super) fn is_wanted(&self, member: &Shown) -> bool {
         self.all().any(|unit| unit.wants(member) && !self.is_occasional(unit))
     }
 
-    /// Runs only when a socket, a timer or a path among these has work for it.
+    /// Whether a unit runs only when a socket, timer or path of this family triggers it.
     fn is_occasional(&self, unit: &Shown) -> bool {
         let is_triggered = |unit: &Shown| {
             unit.id() != self.unit.id() && self.all().any(|other| other.triggers().any(|name| name == unit.id()))
@@ -254,9 +258,9 @@ impl Family {
         is_triggered(unit) && !self.all().any(|other| other.wants(unit) && !is_triggered(other))
     }
 
-    /// The control groups of all that runs; none when something of it is more than its processes: a mount or a socket has a group, too, and works
-    /// while that is empty. None either when only systemd can keep it from coming back: it has a job, or no drop-in
-    /// can refuse its restart.
+    /// The control groups of all running units. Empty if killing them would not be enough: a mount or a socket has a
+    /// group too, but works while that is empty. Also empty if only systemd can keep a unit from coming back: it has a
+    /// job, or no drop-in can refuse its restart.
     fn groups(&self) -> Vec<&str> {
         fn group(unit: &Shown) -> &str {
             let is_its_processes = unit.id().ends_with(".service") || unit.id().ends_with(".scope");
@@ -267,41 +271,42 @@ impl Family {
         if groups.iter().any(|group| group.is_empty()) { Vec::new() } else { groups }
     }
 
-    /// The main processes of those that have one.
+    /// The main PIDs of the units that have one.
     fn main_processes(&self) -> Vec<&str> {
         self.all().map(|unit| unit.get("MainPID")).filter(|number| !matches!(*number, "" | "0")).collect()
     }
 
-    /// What is to be known of it without asking systemd, in lines: by what its end is seen, and that it has ended in between.
+    /// The run state to save, one item per line: control groups and PIDs to detect an exit, and counts to detect a
+    /// restart.
     pub(super) fn notes(&self) -> Vec<String> {
         let seen = self.groups().into_iter().chain(self.main_processes()).map(str::to_owned);
         seen.chain(self.all().map(Shown::restarts)).collect()
     }
 
-    /// The units that were seen when these notes were written.
+    /// The units listed in a saved run state.
     pub(super) fn noted_units(noted: &[String]) -> impl Iterator<Item = &str> {
         noted.iter().filter_map(|line| line.strip_prefix(RESTARTS)?.split(' ').next())
     }
 
-    /// Whether these notes were written while it ran.
+    /// Whether this run state was saved while the unit was running.
     pub(super) fn was_seen_running(noted: &[String]) -> bool {
         Self::noted_units(noted).next().is_some()
     }
 
-    /// What has to be started for it to work, and does not run.
+    /// The required units that are not running.
     pub(super) fn lacking(&self) -> Vec<&Shown> {
         let wanted = self.members.iter().filter(|member| self.is_wanted(member) && !member.is_over_at_once());
         std::iter::once(&self.unit).chain(wanted).filter(|unit| unit.state() != State::Runs).collect()
     }
 
-    /// Whether it works as a whole.
+    /// The combined state of the family.
     pub(super) fn state(&self) -> State {
         let whole = self.unit.state();
         let id = self.unit.id();
         for member in &self.members {
             match (&whole, member.state()) {
                 (State::Unclear(_), _) => break,
-                // A job that begins or has failed says nothing of the timer.
+                // A triggered job that is starting or has failed does not affect the state of its timer.
                 (State::Runs, _) if self.is_occasional(member) => {}
                 (_, State::Unclear(why)) => return State::Unclear(why),
                 (State::Stopped, State::Runs) => {
@@ -320,7 +325,7 @@ impl Family {
         whole
     }
 
-    /// What starts it at a boot, before hastmon is there to say no.
+    /// A unit of the family that starts at boot, before hastmon can prevent it, with the reason.
     pub(super) fn started_at_boot_by(&self) -> Option<(&Shown, &str)> {
         if self.unit.get("UnitFileState") == "enabled" {
             return Some((&self.unit, "it is enabled"));
@@ -328,7 +333,7 @@ impl Family {
         self.all().find(|unit| unit.is_of_boot()).map(|unit| (unit, "a target of the boot wants it"))
     }
 
-    /// Services that a target starts and does not stop.
+    /// A service that this target starts but does not stop.
     pub(super) fn left_behind(&self) -> Option<String> {
         let is_target = self.unit.id().ends_with(".target");
         let mut wanted = self.unit.values(&["Wants", "Requires", "BindsTo"]).filter(|name| name.ends_with(".service"));

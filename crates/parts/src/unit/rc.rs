@@ -1,6 +1,7 @@
-//! Starts, stops and looks at a service of rc.d. Its `one` commands work without `NAME_enable` in rc.conf, so that no boot starts it.
+//! Starts, stops and checks an rc.d service. Its `one` commands work without `NAME_enable` in rc.conf, so it is not
+//! started at boot.
 //!
-//! Nothing there guards a service that is not enabled against `onestart` by hand. A boot, a shutdown and an upgrade of its package leave it alone.
+//! Nothing prevents a manual `onestart` of a disabled service. A boot, a shutdown and a package upgrade leave it alone.
 
 use std::ffi::OsString;
 use std::time::Duration;
@@ -8,13 +9,13 @@ use std::time::Duration;
 use super::command::{Said, moments, now, pause, run, search_path};
 use crate::{Part, State};
 
-/// How often is looked whether it has ended.
+/// The polling interval while waiting for the service to stop.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 
 /// A service of rc.d.
 pub(super) struct Rc {
     name: String,
-    /// Where `service` is looked for.
+    /// The search path for `service`.
     path: OsString,
 }
 
@@ -50,7 +51,7 @@ impl Part for Rc {
         if self.status() == State::Runs {
             return Ok(());
         }
-        // A daemon may keep the outputs that it is given, and outlive who listens: it gets none.
+        // Discard the output, because a daemon may keep it open and outlive the reader.
         let script = "exec service \"$0\" onestart >/dev/null 2>&1";
         let said = run(&self.path, "sh", &["-c", script, &self.name], None)?;
         let name = &self.name;
@@ -68,7 +69,7 @@ impl Part for Rc {
         if self.status() == State::Stopped {
             return Ok(());
         }
-        // Whether that was of use is seen from what is left.
+        // The status check below shows whether this worked.
         let _ = self.service("onestop", Some(orderly));
         loop {
             let said = self.service("onestatus", Some(last_look))?;
@@ -98,7 +99,7 @@ impl Part for Rc {
 impl Rc {
     fn state(&self, said: &Said) -> State {
         let name = &self.name;
-        // A script that cannot tell shows what it can, and exits as if the service had stopped.
+        // A script without a status command prints its usage and exits as if the service were stopped.
         let cannot_tell = said.text.contains("Usage:") || said.text.contains("unknown directive");
         match said.status.code() {
             Some(0) => State::Runs,
@@ -115,7 +116,7 @@ impl Rc {
     }
 }
 
-/// The processes in `nginx is running as pid 12 13.`
+/// The PIDs in `nginx is running as pid 12 13.`
 fn processes(said: &str) -> Vec<&str> {
     let named = said
         .lines()
@@ -129,7 +130,7 @@ mod tests {
     use super::super::stand_in::{Programs, why};
     use super::*;
 
-    /// A service(8) for nginx, which runs as a process of its own.
+    /// A mock service(8) for nginx, which runs as a separate process.
     const SERVICE: &str = r#"
 pid=$(cat "$dir/pid" 2>/dev/null)
 # One that is dead stays in the list until the first process of the host takes note.

@@ -1,4 +1,4 @@
-//! Programs of the system that do what a test wants.
+//! Mock system programs for tests.
 
 use std::ffi::OsString;
 use std::fs;
@@ -11,7 +11,7 @@ use tempfile::TempDir;
 use super::command::search_path;
 use crate::State;
 
-/// A directory with a program that stands in for one of the system. It notes how it was called, and finds its directory in `$dir`.
+/// A directory with mock programs. Each logs its arguments and finds the directory in `$dir`.
 pub(super) struct Programs(TempDir);
 
 impl Programs {
@@ -22,10 +22,11 @@ impl Programs {
         programs
     }
 
-    /// Another one beside it.
+    /// Adds another mock program.
     pub(super) fn add(&self, name: &str, script: &str) {
         let dir = self.0.path().display();
-        // Written by another process: one that a test beside this one starts would inherit the open file, and it could not be run.
+        // Write from another process: a concurrent test's child would inherit the open file, and it could not be
+        // executed.
         let write = format!("cat >{dir}/{name} && chmod 755 {dir}/{name}");
         let mut shell = Command::new("sh").args(["-c", &write]).stdin(Stdio::piped()).spawn().unwrap();
         let text = format!("#!/bin/sh\ndir={dir}\necho \"$*\" >>$dir/log\n{script}\n");
@@ -63,7 +64,7 @@ pub(super) fn engine() -> Programs {
     Programs::new("docker", include_str!("mock_engine.sh"))
 }
 
-/// The words of a state that is unclear.
+/// The message of an unclear state.
 pub(super) fn why(state: State) -> String {
     let State::Unclear(why) = state else { panic!("{state:?}") };
     why

@@ -1,7 +1,7 @@
-//! Starts, stops and looks at a unit of systemd.
+//! Starts, stops and checks a systemd unit.
 //!
-//! At a shutdown systemd waits with the unit until hastmon has ended, and hastmon stops it before it ends. So nothing here may wait for systemd's
-//! own order: `--job-mode=ignore-dependencies`.
+//! At shutdown, systemd stops the unit only after hastmon has exited, but hastmon stops the unit before it exits. So
+//! nothing here may wait for systemd's own ordering: hence `--job-mode=ignore-dependencies`.
 
 mod restarts;
 mod upkeep;
@@ -24,45 +24,45 @@ use super::family::{Family, PROPERTIES, Shown};
 use crate::watch::{ENOUGH_FOR, Sign, Watch};
 use crate::{Part, State, control_group};
 
-/// What a name of a unit ends with. One without is that of a service.
+/// The unit type suffixes. A name without one is a service.
 const KINDS: [&str; 11] =
     ["service", "socket", "target", "device", "mount", "automount", "swap", "path", "timer", "slice", "scope"];
-/// Where most units of a host are. To ask systemd for all of them takes more than a second.
+/// The directories with most of a host's units. Listing all units through systemd takes over a second.
 const UNIT_DIRECTORIES: [&str; 4] =
     ["/etc/systemd/system", "/usr/local/lib/systemd/system", "/usr/lib/systemd/system", "/lib/systemd/system"];
-/// As many as are made when a short word is typed.
+/// The largest edit distance at which a similar unit name is suggested.
 const MOST_SLIPS: usize = 2;
-/// Parts of parts of a unit are looked for this far. Nobody has needed more than one step, and each takes a call.
+/// The maximum depth to which members of members are followed. One level has always been enough, and each costs a call.
 const DEEPEST: usize = 8;
-/// More than any name of a unit has.
+/// The maximum length of a unit name.
 const LONGEST_NAME: usize = 255;
-/// A program that cannot work ends within this time: systemd has taken it for started before.
+/// A program that cannot work exits within this time, although systemd has already reported it as started.
 const FIRST_STEPS: Duration = Duration::from_millis(100);
 /// The time that an engine has to say whether a container runs, outside of a stop. It is half the default `status_timeout`.
 const ENGINE_TIME: Duration = Duration::from_secs(5);
 /// Queues a stop without waiting for it.
 const STOP_LATER: [&str; 3] = ["stop", "--no-block", "--job-mode=ignore-dependencies"];
-/// How often it is killed: what systemd runs after the end of a service may hang, too.
+/// The number of kill rounds. Commands that systemd runs after a service has exited may hang too.
 const KILLS: u32 = 3;
-/// How often is looked whether it has ended. A look takes systemd and `systemctl` about 10 ms.
+/// The polling interval while waiting for a stop. Each poll takes systemd and `systemctl` about 10 ms.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
-/// A process that is killed is gone within a few of these.
+/// The interval between kills of a control group. A killed process exits within a few of these.
 const BETWEEN_KILLS: Duration = Duration::from_millis(2);
-/// A large journal may be slow, and what went wrong is to be told in time.
+/// The timeout for reading the journal. A large journal may be slow, and the error must be reported in time.
 const JOURNAL_TIME: Duration = Duration::from_secs(1);
-/// As many last lines of a program as fit into a message.
+/// The number of journal lines quoted in an error.
 const JOURNAL_LINES: &str = "3";
 
 /// A unit of systemd.
 pub(super) struct Systemd {
-    /// As the configuration has it.
+    /// The unit name as configured.
     name: String,
     resource: String,
-    /// All units of the resource, as the configuration has them.
+    /// All units of the resource, as configured.
     siblings: Vec<String>,
-    /// Where `systemctl` is looked for.
+    /// The search path for `systemctl`.
     path: OsString,
-    /// /run.
+    /// /run, or a temporary directory in tests.
     run: PathBuf,
 }
 
@@ -112,11 +112,12 @@ impl Part for Systemd {
 
     fn take_charge(&self) -> Result<(), String> {
         let family = self.guarded()?;
-        // What is on its way needs its permission.
+        // A unit that is starting or running needs its permission.
         if family.state() != State::Stopped {
             return Ok(());
         }
-        // The permission is that of a start that was cut short, or of a unit that has died. Its notes go with it.
+        // Any remaining permission is from an interrupted start or a dead unit. Revoking it also deletes the saved run
+        // state.
         let guard = self.guard()?;
         self.keep_containers_on_record(&guard, &family);
         guard.forbid()
@@ -130,7 +131,7 @@ impl Part for Systemd {
         guard.forbid()
     }
 
-    /// A unit that was killed has failed, as systemd sees it, and monitors would tell of it.
+    /// Also resets the failed state that a killed unit has in systemd, which monitoring would report.
     fn forget_trial(&self) -> Result<(), String> {
         self.release()?;
         let family = self.look()?;
@@ -151,7 +152,7 @@ impl Part for Systemd {
             return Ok(());
         }
         self.keep_containers_on_record(&guard, &family);
-        // A start that fails or is cut short may leave a container.
+        // A start that fails or is interrupted may leave a container.
         guard.permit(&Containers::of(&family).lines())?;
         let lacking = family.lacking();
         let names: Vec<&str> = lacking.iter().map(|unit| unit.id()).collect();
@@ -176,14 +177,14 @@ impl Part for Systemd {
         let (has_failed_before, may_have_run) = (!guard.owed().is_empty(), containers_may_have_run(&guard));
         let containers = recorded_containers(&guard);
         guard.owe(&containers.lines());
-        // First of all, so that nothing brings it back. What runs is stopped even when this fails.
+        // Revoke the permission first, so that nothing restarts the unit. The unit is stopped even if this fails.
         let forbidden = guard.forbid();
         let family = self.look_until(Some(last_look))?;
         let containers = with_containers_of(&family, containers, &guard);
         let names: Vec<&str> = family.all().map(Shown::id).collect();
         let mut state = family.state();
         if state != State::Stopped {
-            // Whether that was of use is seen from what is left.
+            // The state check below shows whether this worked.
             let _ = self.systemctl(&["stop", "--job-mode=ignore-dependencies"], &names, Some(orderly));
             state = self.state_until(now(), last_look);
         }
@@ -204,7 +205,7 @@ impl Part for Systemd {
         ended.and(self.end_containers(&guard, &containers, ending, last_look)).and(forbidden)
     }
 
-    /// Kills the noted control groups and containers without systemd, which may be busy for seconds. Only a unit that
+    /// Kills the saved control groups and containers without systemd, which may be busy for seconds. Only a unit that
     /// is more than its processes depends on systemd.
     fn kill(&self, within: Duration) -> Result<(), String> {
         let moments @ [_, end, _] = moments(within);
@@ -235,8 +236,8 @@ impl Part for Systemd {
         ended.and(killed).and(forbidden)
     }
 
-    /// Notes, too, by what its end is seen. One that systemd has started anew since the last look has ended by itself, and that is said once: it
-    /// would look well to who comes now and then, however often it ends.
+    /// Also saves the run state. If systemd has restarted a crashed unit since the last check, that is reported once.
+    /// Otherwise a unit that keeps crashing would look healthy to periodic checks.
     fn status(&self) -> State {
         let (family, guard) = match self.guard().and_then(|guard| Ok((self.look_through_restarts(&guard)?, guard))) {
             Ok(both) => both,
@@ -251,7 +252,7 @@ impl Part for Systemd {
             state => return state,
         }
         let crashed = restarts::crashed(&family, &guard, &guard.notes());
-        // It would be said again and again otherwise.
+        // Report the crash only if the new state was saved; otherwise it would be reported at every check.
         let is_noted = guard.note_run(&self.notes(&family, &guard));
         match crashed.filter(|_| is_noted) {
             Some(unit) => {
@@ -264,7 +265,7 @@ impl Part for Systemd {
         }
     }
 
-    /// How it has ended, and where to read more.
+    /// How the unit exited, and the command that shows its log.
     fn last_words(&self) -> Option<String> {
         if !self.guard().ok()?.permits() {
             return None;
@@ -275,10 +276,10 @@ impl Part for Systemd {
         Some(format!("{id} has ended ({}): journalctl -u {id} -n 20", unit.outcome()))
     }
 
-    /// The end of its main processes, and of all that runs in its control groups. A unit without processes, such as a socket, has to be looked at.
+    /// Watches the main processes and the control groups. A unit without processes, such as a socket, must be polled.
     fn watch(&self, runs: bool) -> Watch {
         if !runs {
-            // Nobody else is let start it.
+            // Nobody else is allowed to start the unit.
             return Watch { signs: Vec::new(), enough_for: ENOUGH_FOR };
         }
         let Ok(guard) = self.guard() else { return Watch::default() };
@@ -290,10 +291,10 @@ impl Part for Systemd {
             .filter_map(|number| Pid::from_raw(number.parse().ok()?))
             .filter_map(|process| pidfd_open(process, PidfdFlags::NONBLOCK).ok())
             .collect();
-        // One that has ended since the last look has a successor, which nobody would watch.
+        // A process that has exited since the last check may have a successor, which would not be watched.
         let is_seen = !events.is_empty() && events.len() == groups.len() && main.len() == noted.len();
         let enough_for = if is_seen { ENOUGH_FOR } else { Duration::ZERO };
-        // Readable means that it has ended.
+        // A pidfd is readable when its process has exited.
         let ends = main.into_iter().map(|process| Sign::readable(process, |process| !is_readable(process)));
         Watch { signs: events.into_iter().chain(ends).collect(), enough_for }
     }
@@ -326,7 +327,7 @@ impl Systemd {
             ));
         }
         if let Some((unit, why)) = family.started_at_boot_by() {
-            // What runs under hastmon goes on.
+            // Do not suggest `--now` for a unit that hastmon manages: it must keep running.
             let now = if has_drop_in(unit, &self.guard()?) { "" } else { "--now " };
             let runtime = if unit.get("UnitFileState") == "enabled-runtime" { "--runtime " } else { "" };
             let unit = unit.id();
@@ -360,7 +361,7 @@ impl Systemd {
         moments: [Duration; 3],
     ) -> Result<(), String> {
         let [orderly, end, last_look] = moments;
-        // The containers have to be ended even if systemd does not answer.
+        // The containers must be stopped even if systemd does not answer.
         let first_look = if containers.is_empty() { last_look } else { halfway_to(end) };
         let family = match self.look_until(Some(first_look)) {
             Ok(family) => family,
@@ -374,7 +375,7 @@ impl Systemd {
         let mut state = family.state();
         if state != State::Stopped {
             self.signal("KILL", &names, end);
-            // systemd would wait with a service that it restarts, and a socket has no process.
+            // Killing is not enough: systemd would wait to restart a service, and a socket has no process.
             let _ = self.systemctl(&STOP_LATER, &names, Some(end));
         }
         let ending = if !may_have_run && fails_to_start(&family) { Ending::NeverStarted } else { Ending::Killed };
@@ -387,7 +388,7 @@ impl Systemd {
         self.end_by_force(&names, state, [end, last_look]).and(containers)
     }
 
-    /// The notes of a running family.
+    /// The run state to save for a running family.
     fn notes(&self, family: &Family, guard: &Guard) -> Vec<String> {
         let containers = Containers::of(family).notes(&guard.notes(), &self.path, now() + ENGINE_TIME);
         [family.notes(), restarts::failures(family, guard), containers].concat()
@@ -400,13 +401,14 @@ impl Systemd {
         }
     }
 
-    /// Ends containers through their engine. They stay on record until that has worked.
+    /// Stops containers through their engine. They stay recorded until that has succeeded.
     fn end_containers(&self, guard: &Guard, all: &Containers, ending: Ending, until: Duration) -> Result<(), String> {
         all.end(&self.path, ending, until).map_err(|why| self.container_error(guard, &why))?;
         guard.settle()
     }
 
-    /// Checks that no recorded container of a stopped family runs. If so, an earlier failed stop is settled.
+    /// Checks that no recorded container of a stopped family runs. If so, the pending cleanup of an earlier failed stop
+    /// is cleared.
     fn verify_containers_gone(&self, guard: &Guard, family: &Family) -> Result<(), String> {
         let mut containers = recorded_containers(guard);
         if containers.is_incomplete() {
@@ -433,7 +435,7 @@ impl Systemd {
         }
     }
 
-    /// Kills all that is left of units, until nothing is. `state`: what was seen last.
+    /// Kills the units' remaining processes in several rounds. `state`: the last observed state.
     fn end_by_force(&self, names: &[&str], mut state: State, [end, last_look]: [Duration; 2]) -> Result<(), String> {
         for round in (1..=KILLS).rev() {
             if state == State::Stopped {
@@ -454,7 +456,7 @@ impl Systemd {
         }
     }
 
-    /// Its state as soon as it has stopped, or at that moment. A look ends at `last_look`, whatever systemd does.
+    /// Polls until the unit has stopped or `until` is reached, and returns its state. No poll runs past `last_look`.
     fn state_until(&self, until: Duration, last_look: Duration) -> State {
         loop {
             let state = self.look_until(Some(last_look)).map_or_else(State::Unclear, |family| family.state());
@@ -465,14 +467,14 @@ impl Systemd {
         }
     }
 
-    /// Sends a signal to all that is left of units. One without processes is an error for systemd, and none here.
+    /// Sends a signal to all processes of the units. systemd's error for a unit without processes is ignored.
     fn signal(&self, signal: &str, names: &[&str], until: Duration) {
         for name in names {
             let _ = self.systemctl(&["kill", &format!("--signal={signal}")], &[name], Some(until));
         }
     }
 
-    /// Sees to it that nobody else starts it.
+    /// Installs the drop-ins that prevent others from starting the unit, and returns its state.
     fn guarded(&self) -> Result<Family, String> {
         let guard = self.guard()?;
         let family = self.look()?;
@@ -481,7 +483,7 @@ impl Systemd {
             is_new |= guard.write(unit.id())?;
             is_new |= guard.write_service_drop_in(unit.id(), unit.has_own_root())?;
         }
-        // systemd reads no drop-ins of a unit that it does not have. When that is installed, it will.
+        // systemd loads no drop-ins for a missing unit. It will load them when the unit is installed.
         let obeys =
             |family: &Family| family.all().all(|unit| unit.get("LoadState") != "loaded" || has_drop_in(unit, &guard));
         if !is_new && obeys(&family) {
@@ -490,9 +492,10 @@ impl Systemd {
         self.reload(obeys)
     }
 
-    /// Has systemd read its files anew, unless it has already.
+    /// Runs `systemctl daemon-reload`, unless `is_done` already holds.
     fn reload(&self, is_done: impl Fn(&Family) -> bool) -> Result<Family, String> {
-        // Of many resources that change at once, the first to come here reloads for all: it takes a large host a second.
+        // When many resources change at once, the first to take the lock reloads for all. A reload takes a second on a
+        // large host.
         let path = self.run.join("hastmon/reload.lock");
         let lock = fs::create_dir_all(self.run.join("hastmon")).and_then(|()| File::create(&path));
         let lock = lock.map_err(|error| format!("{} cannot be written: {error}", path.display()))?;
@@ -513,7 +516,7 @@ impl Systemd {
         ))
     }
 
-    /// What systemd tells of the unit and those that are part of it.
+    /// Queries systemd for the unit and its members.
     fn look(&self) -> Result<Family, String> {
         self.look_until(None)
     }
@@ -535,7 +538,7 @@ impl Systemd {
         Ok(family)
     }
 
-    /// What systemd tells of each of these.
+    /// Queries systemd for the properties of these units.
     fn show(&self, names: &[String], until: Option<Duration>) -> Result<Vec<Shown>, String> {
         let names: Vec<&str> = names.iter().map(String::as_str).collect();
         let said = self.systemctl(&["show", &format!("--property={PROPERTIES}")], &names, until)?;
@@ -555,7 +558,7 @@ impl Systemd {
         Ok(Guard::new(&self.run, &self.resource, &full_name(&self.name)?))
     }
 
-    /// That systemd has it, and can do something with it.
+    /// Checks that the unit exists and that systemd could load it.
     fn is_loaded(&self, unit: &Shown) -> Result<(), String> {
         let id = unit.id();
         match unit.get("LoadState") {
@@ -574,7 +577,7 @@ impl Systemd {
         }
     }
 
-    /// The unit with the name that is most like this one, if any is.
+    /// The installed unit whose name is closest to `id`, if any is similar.
     fn like(&self, id: &str) -> Option<String> {
         let directories = UNIT_DIRECTORIES.iter().map(Path::new);
         let files = directories.filter_map(|path| fs::read_dir(path).ok()).flatten().flatten();
@@ -583,12 +586,12 @@ impl Systemd {
         slips.filter(|(slips, _)| *slips <= MOST_SLIPS).min().map(|(_, name)| name)
     }
 
-    /// What an administrator needs to know of a unit that does not start.
+    /// The error message for a unit that did not start.
     fn why_not_started(&self, family: &Family, said: &Said, why: Option<String>) -> String {
         let lacking = family.lacking();
         let unit = lacking.first().copied().unwrap_or(&family.unit);
         let id = unit.id();
-        // Of a unit that has ended well systemd keeps nothing, so it cannot tell these apart. Its journal can.
+        // systemd keeps no state for a unit that exited cleanly, so only the journal can distinguish these two cases.
         if why.is_none() && said.status.success() && unit.get("Result") == "success" {
             let cure = if unit.is_over_at_once() { " (it needs RemainAfterExit=yes)" } else { "" };
             return format!(
@@ -603,7 +606,7 @@ impl Systemd {
         format!("{why}: journalctl -u {id} -n 20{words}")
     }
 
-    /// What the program itself has said last.
+    /// The program's last lines in the journal.
     fn words_of(&self, unit: &Shown) -> Option<String> {
         let run_of_it = format!("_SYSTEMD_INVOCATION_ID={}", unit.get("InvocationID"));
         let args = ["--no-pager", "--quiet", "--output=cat", "--lines", JOURNAL_LINES, &run_of_it];
@@ -613,7 +616,7 @@ impl Systemd {
     }
 }
 
-/// The name with its kind, as `systemctl` completes it.
+/// The name with its type suffix, as `systemctl` completes it.
 fn full_name(name: &str) -> Result<String, String> {
     let is_known = name.rsplit_once('.').is_some_and(|(_, kind)| KINDS.contains(&kind));
     let full = if is_known { name.to_owned() } else { format!("{name}.service") };
@@ -627,7 +630,7 @@ fn full_name(name: &str) -> Result<String, String> {
     Ok(full)
 }
 
-/// The containers that may run: those of this run, and those that an earlier stop has failed to end.
+/// The containers that may run: those of this run, and those that an earlier stop failed to remove.
 fn recorded_containers(guard: &Guard) -> Containers {
     Containers::parse(&guard.owed()).and(Containers::parse(&guard.notes()))
 }
@@ -671,13 +674,13 @@ fn ending_of(family: &Family) -> Ending {
     }
 }
 
-/// The moment at which half of the time until `end` is used.
+/// The time halfway between now and `end`.
 fn halfway_to(end: Duration) -> Duration {
     let now = now();
     now + end.saturating_sub(now) / 2
 }
 
-/// Kills all that runs in control groups. Whether nothing is left at that moment.
+/// Kills all processes in the control groups. Returns whether they are empty by `until`.
 fn ends(groups: &[String], until: Duration) -> bool {
     loop {
         groups.iter().for_each(|group| control_group::kill_all_of(group));
@@ -696,7 +699,7 @@ fn is_readable(descriptor: &OwnedFd) -> bool {
     poll(&mut ready, Some(&Timespec::default())).is_ok_and(|count| count > 0)
 }
 
-/// Whether systemd has read the drop-in of a unit, as it is now.
+/// Whether systemd has loaded the current version of a unit's drop-in.
 fn has_drop_in(unit: &Shown, guard: &Guard) -> bool {
     unit.get("NeedDaemonReload") != "yes" && has_loaded_drop_in(unit, guard)
 }

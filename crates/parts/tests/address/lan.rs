@@ -1,4 +1,5 @@
-//! Hosts and clients for tests: network namespaces on one bridge, so that nothing of this machine's network changes. Needs root and `ip`.
+//! Hosts and clients for tests: network namespaces on one bridge, so that this machine's network is not changed. Needs
+//! root and `ip`.
 
 use std::fs::{self, File};
 use std::io::{ErrorKind, Write};
@@ -15,23 +16,23 @@ use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use rustix::time::{ClockId, clock_gettime};
 
 const PORT: u16 = 7000;
-/// A client that has not been told asks again by itself after 15 s at the soonest.
+/// How long to wait for a reply. A client that missed the announcement refreshes its cache after 15 s at the earliest.
 pub(crate) const LONGEST_WAIT: Duration = Duration::from_secs(5);
-/// What a call of `stop` may take.
+/// The time limit of `stop`.
 pub(crate) const WITHIN: Duration = Duration::from_secs(5);
 
-/// The two families: a floating address with its subnet, and the start of what hosts have.
+/// For each IP version: a floating address, its prefix length, and the common start of the hosts' addresses.
 pub(crate) const FAMILIES: [(&str, u8, &str); 2] =
     [("192.0.2.100", 24, "192.0.2."), ("2001:db8::100", 64, "2001:db8::")];
 
-/// Hosts on one bridge, removed with this value. The first has the addresses 192.0.2.1 and 2001:db8::1, and so on.
+/// Hosts on one bridge, removed when dropped. The first has the addresses 192.0.2.1 and 2001:db8::1, and so on.
 pub(crate) struct Lan {
     prefix: String,
     hosts: Vec<&'static str>,
 }
 
 impl Lan {
-    /// `None`, and a line that says so, where nobody may make hosts.
+    /// Creates the hosts. Prints a notice and returns `None` if namespaces cannot be created.
     pub(crate) fn new(hosts: &[&'static str]) -> Option<Lan> {
         static NEXT: AtomicU32 = AtomicU32::new(0);
         let number = NEXT.fetch_add(1, Ordering::Relaxed);
@@ -40,7 +41,7 @@ impl Lan {
         let error = output.map_or_else(|e| e.to_string(), |o| String::from_utf8_lossy(&o.stderr).trim().to_owned());
         if !error.is_empty() {
             let test = std::thread::current().name().unwrap_or_default().to_owned();
-            // Past the test runner, which would keep it to itself.
+            // Write to stderr directly, because the test runner captures `eprintln!`.
             writeln!(std::io::stderr(), "\nNOT CHECKED {test}: network namespaces need root and iproute2: {error}")
                 .unwrap();
             return None;
@@ -50,7 +51,7 @@ impl Lan {
         for (host, number) in hosts.iter().zip(1..) {
             lan.hosts.push(host);
             run(&["netns", "add", &lan.name(host)]);
-            // Addresses are usable at once.
+            // Disable duplicate address detection, so that addresses are usable at once.
             lan.inside(host, || fs::write("/proc/sys/net/ipv6/conf/default/accept_dad", "0").unwrap());
             lan.ip(host, &format!("link add eth0 type veth peer name to-{host} netns {}", lan.name("bridge")));
             lan.ip("bridge", &format!("link set to-{host} master br0 up"));
@@ -67,7 +68,7 @@ impl Lan {
         format!("{}{host}", self.prefix)
     }
 
-    /// `ip` on a host.
+    /// Runs `ip` on a host.
     #[track_caller]
     pub(crate) fn ip(&self, host: &str, arguments: &str) -> String {
         let name = self.name(host);
@@ -85,7 +86,7 @@ impl Lan {
         list.split_whitespace().skip_while(|word| *word != "link/ether").nth(1).unwrap().to_owned()
     }
 
-    /// Does something on a host. A thread that has moved stays where it is, so it is one of its own.
+    /// Runs `act` on a host. It uses a new thread, because a thread stays in the namespace that it has entered.
     pub(crate) fn inside<T: Send>(&self, host: &str, act: impl FnOnce() -> T + Send) -> T {
         let namespace = File::open(Path::new("/run/netns").join(self.name(host))).unwrap();
         std::thread::scope(|scope| {
@@ -97,7 +98,7 @@ impl Lan {
         })
     }
 
-    /// Until an answer from `host` to `client` comes: how long it took. The address has to be there.
+    /// The time until `client` gets a reply from `host` at `ip`; `None` on timeout. The host must have the address.
     pub(crate) fn ask(&self, client: &str, host: &str, ip: IpAddr) -> Option<Duration> {
         let begin = now();
         let server = self.inside(host, || UdpSocket::bind((ip, PORT)).unwrap());
@@ -108,7 +109,7 @@ impl Lan {
         let mut buffer = [0; 8];
         while now() - begin < LONGEST_WAIT {
             socket.send_to(b"?", (ip, PORT)).unwrap();
-            // The network delivers before the call returns, or a little later.
+            // The packet is delivered before the call returns, or a little later.
             for _ in 0..2 {
                 if let Ok((_, from)) = server.recv_from(&mut buffer) {
                     server.send_to(b"!", from).unwrap();
@@ -144,7 +145,7 @@ pub(crate) fn now() -> Duration {
     clock_gettime(ClockId::Monotonic).try_into().unwrap()
 }
 
-/// An address as a line of the configuration has it.
+/// Parses an address as written in the configuration.
 pub(crate) fn address(line: &str) -> Address {
     let (subnet, interface) = line.split_once(' ').map_or((line, None), |(subnet, name)| (subnet, Some(name)));
     let (ip, prefix) = subnet.split_once('/').unwrap();

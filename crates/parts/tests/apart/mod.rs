@@ -1,12 +1,14 @@
-//! A test in namespaces of its own, where it may mount and set what it likes; and what a machine lacks for that is told.
+//! Runs a test in its own namespaces, where it may mount and configure anything, and reports tests that this machine
+//! cannot run.
 
 use std::io::Write as _;
 use std::process::Command;
 
-/// Tells a test that it runs in its namespaces.
+/// The environment variable that is set when a test runs inside its namespaces.
 const INSIDE: &str = "HASTMON_TEST_IS_APART";
 
-/// Runs the test again in these namespaces of unshare(1), and says whether this is that run. `false` out here, where nothing is left to do.
+/// Returns `true` inside the namespaces. Outside, it runs the test again under unshare(1) with these namespaces, and
+/// returns `false`.
 pub(crate) fn is_apart(test: &str, namespaces: &[&str]) -> bool {
     if std::env::var_os(INSIDE).is_some() {
         return true;
@@ -33,12 +35,12 @@ pub(crate) fn is_apart(test: &str, namespaces: &[&str]) -> bool {
     false
 }
 
-/// Told to whoever runs the tests, too: what a test prints is shown only when it fails.
+/// Reports a skipped test directly on stderr, because captured output is shown only on failure.
 pub(crate) fn not_checked(test: &str, why: &str) {
     writeln!(std::io::stderr(), "NOT CHECKED: {test}: {why}").unwrap();
 }
 
-/// Runs a program to its end; says whether it has succeeded.
+/// Runs a program to completion and returns whether it succeeded.
 pub(crate) fn run(program: &str, arguments: &[&str]) -> bool {
     let output = Command::new(program).args(arguments).output().unwrap();
     eprint!("{}", String::from_utf8_lossy(&output.stderr));

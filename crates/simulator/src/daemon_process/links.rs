@@ -1,4 +1,4 @@
-//! The connections with which a daemon calls the daemons of other nodes. Decides nothing but what the protocol leaves no choice about.
+//! The outbound connections of a simulated daemon to other nodes. Makes only the decisions that the protocol dictates.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,7 @@ pub(super) struct Links(BTreeMap<LinkId, Link>);
 #[derive(Debug)]
 struct Link {
     end: EndId,
-    /// Until it is sent.
+    /// The first message, until it is sent.
     hello: Option<List>,
     is_up: bool,
 }
@@ -39,7 +39,8 @@ impl Links {
         self.0.remove(&id).into_iter().for_each(|link| kernel.close(link.end));
     }
 
-    /// Something has happened to a connection, which may be one of these.
+    /// Handles an event on a connection. Returns `None` if the connection is not one of these links, or the core needs
+    /// no input.
     pub(super) fn handle(&mut self, kernel: &mut Kernel, end: EndId, what: &Happening) -> Option<Input> {
         let (&id, link) = self.0.iter_mut().find(|(_, link)| link.end == end)?;
         let loss = match what {

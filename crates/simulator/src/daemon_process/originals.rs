@@ -1,4 +1,5 @@
-//! The connections of protocol 0 that a daemon has for the resource of one worker. Decides nothing but what the protocol leaves no choice about.
+//! The protocol 0 connections of a simulated daemon for the resource of one worker. Makes only the decisions that the
+//! protocol dictates.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -23,20 +24,20 @@ pub(super) struct Originals {
     pub(super) resource: Resource,
     links: BTreeMap<SessionId, Talk>,
     complaints: Vec<EndId>,
-    /// What the core has yet to hear.
+    /// Inputs that have not been passed to the core yet.
     pub(super) news: VecDeque<OriginalInput>,
 }
 
-/// One conversation.
+/// One protocol 0 exchange with another node.
 #[derive(Debug)]
 enum Talk {
-    /// A handshake: the token comes on the first connection, and goes back on the second.
+    /// A handshake: the token arrives on the first connection and is sent back on the second.
     Shaking { asks: EndId, joins: Option<(EndId, Token)>, to: Address },
     /// A primary's connection to a secondary.
     Holding { asks: EndId, answers: EndId },
     /// A secondary's connection from a primary.
     Serving { asks: EndId, answers: EndId },
-    /// A watchdog's question.
+    /// A witness's status request.
     Polling(EndId),
 }
 
@@ -67,7 +68,7 @@ impl Originals {
         }
     }
 
-    /// Answers a primary from now on.
+    /// Starts serving a primary on these connections.
     pub(super) fn serve(
         &mut self,
         kernel: &mut Kernel,
@@ -80,7 +81,7 @@ impl Originals {
         self.read(kernel, link);
     }
 
-    /// Something has happened to a connection, which may be one of these.
+    /// Handles an event on a connection. Events of other connections are ignored.
     pub(super) fn handle(&mut self, kernel: &mut Kernel, what: &Happening) {
         match *what {
             Happening::Established(end) => self.established(kernel, end),
@@ -110,7 +111,7 @@ impl Originals {
         }
     }
 
-    /// The worker has ended.
+    /// Closes all connections after the worker has exited.
     pub(super) fn close(mut self, kernel: &mut Kernel) {
         while let Some(link) = self.links.keys().next() {
             self.drop_link(kernel, *link);
@@ -142,7 +143,7 @@ impl Originals {
         kernel.send(end, request.encode(Via::Network(signature.as_ref())));
     }
 
-    /// A connection is there: says what it was made for.
+    /// Sends the request for which a newly established connection was opened.
     fn established(&mut self, kernel: &mut Kernel, end: EndId) {
         let resource = self.resource.name.clone();
         if self.complaints.contains(&end) {
@@ -165,13 +166,13 @@ impl Originals {
         }
     }
 
-    /// Reads all that has come over a link.
+    /// Reads all messages that have arrived on a link.
     fn read(&mut self, kernel: &mut Kernel, link: SessionId) {
         loop {
             let (first, second) = match self.links.get(&link) {
                 None => return,
                 Some(Talk::Shaking { asks, joins, .. }) => (*asks, joins.map(|(answers, _)| answers)),
-                // A primary hears only that the first one is closed; a secondary does not listen on the second one.
+                // A primary only detects that the first connection is closed. A secondary does not read the second one.
                 Some(Talk::Holding { asks, answers }) => (*asks, Some(*answers)),
                 Some(Talk::Serving { asks, .. }) => (*asks, None),
                 Some(Talk::Polling(end)) => (*end, None),
@@ -240,7 +241,7 @@ impl Originals {
         }
     }
 
-    /// A conversation has come to nothing.
+    /// Closes a failed exchange and returns the input that reports the failure.
     fn fail(&mut self, kernel: &mut Kernel, link: SessionId, why: String) -> Option<OriginalInput> {
         let talk = self.drop_link(kernel, link)?;
         kernel.whisper(self.host, "daemon", || format!("{talk:?} fails: {why}"));
@@ -268,7 +269,7 @@ impl Originals {
     }
 }
 
-/// What the answer to a poll says.
+/// Extracts the role and state of `resource` from the reply to a poll.
 fn judge(resource: &str, message: &List) -> Result<(Role, State), String> {
     match StatusReply::decode(message).map_err(|error| error.to_string())? {
         StatusReply::Failed(number) => Err(format!("error {number}")),

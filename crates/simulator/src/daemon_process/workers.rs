@@ -1,4 +1,5 @@
-//! What the process of a daemon does with the processes of its workers. Decides nothing.
+//! How a simulated daemon starts, adopts and kills its worker processes and exchanges messages with them. Makes no
+//! decisions.
 
 use hastmon_core::daemon::{Input, WorkerId};
 use hastmon_core::guardian::{self, Brief, Charge};
@@ -19,7 +20,8 @@ impl DaemonProcess {
         }
     }
 
-    /// One that has ended since it was found has said farewell to nobody.
+    /// Adopts a running worker. A worker that has exited since it was found is reported as killed, because no daemon
+    /// received its exit reason.
     pub(super) fn adopt_worker(&mut self, kernel: &mut Kernel, id: WorkerId, resource: ResourceId) {
         kernel.tell(self.host, "daemon", || format!("adopts worker {}", id.0));
         let Some(pid) = kernel.share((self.host, resource)).lock else {

@@ -1,4 +1,5 @@
-//! Votes are kept for a host that can be fenced. However its part in the resource ends, they are free then, and no sooner.
+//! Votes for a host that can be fenced are pinned. These tests check that the votes become free when that host stops
+//! running the resource, in any way, and not before.
 
 use super::*;
 use crate::kernel::ids::ResourceId;
@@ -17,7 +18,7 @@ fn a_primary_that_is_stopped_while_its_script_is_exchanged_gives_its_votes_back(
     }
 }
 
-/// It has forgotten its lease, and the other one keeps its vote for that.
+/// The rebooted node no longer knows its lease, but its peer's vote is still pinned to that lease.
 #[test]
 fn a_primary_that_is_back_for_a_moment_and_goes_again_is_replaced() {
     let nodes = [Node { priority: 1, ..Node::new("a", Role::Secondary) }, THREE[1]];
@@ -35,7 +36,7 @@ fn a_primary_that_is_back_for_a_moment_and_goes_again_is_replaced() {
     }
 }
 
-/// It has no worker that would say a last word.
+/// In the role `init` the node has no worker that could announce the shutdown.
 #[test]
 fn one_of_two_hosts_that_has_the_role_init_is_not_turned_off_when_it_is_stopped() {
     for seed in 0..SEEDS {
@@ -63,7 +64,7 @@ fn one_of_two_hosts_that_is_stopped_with_a_copy_that_it_cannot_end_is_turned_off
 fn two_hosts_whose_fence_script_was_taken_out_do_not_go_on_alone() {
     for seed in 0..SEEDS {
         let mut world = running_on(&THREE[..2], " fence /bin/fence\n lease 10\n", seed);
-        // The standby hears a last word, and does not take over.
+        // The standby receives the shutdown announcement, but does not take over.
         for step in [Fault::Crowd(B, true), Fault::StopDaemon(A), Fault::StartDaemon(A)] {
             world.apply(step);
             world.run_for(BEAT * 15);

@@ -1,8 +1,9 @@
-//! Two hosts with a fence script, of which either may go on alone; and how they become three, or one.
+//! Tests of two hosts with a fence script, either of which may continue alone, and of changing to three hosts or to
+//! one.
 
 use super::*;
 
-/// For what has many cases, or takes minutes of a cluster.
+/// The number of seeds for tests that have many cases or simulate several minutes.
 const LONG_SEEDS: u64 = 2;
 
 fn pair(seed: u64) -> World {
@@ -20,7 +21,7 @@ fn of_two_hosts_the_one_that_is_left_takes_over() {
         assert_eq!(fenced(&world), [(B, A)], "seed {seed}");
         assert!(world.has_run_for(BEAT * 90), "without the vote of a");
         assert!(world.status(B).unwrap().lacking[0].1.contains("the fence script has turned it off"));
-        // It is asked like any voter then.
+        // After it returns, the host votes like any other voter.
         world.apply(Fault::Boot(A));
         world.run_for(BEAT * 20);
         assert!(world.has_run_for(BEAT * 110) || world.runs_on(A));
@@ -77,7 +78,7 @@ fn of_two_hosts_the_one_that_is_stopped_in_order_is_not_switched_off() {
         world.run_for(BEAT * 20);
         assert_eq!(fenced(&world), [], "seed {seed}");
         never_twice(&world);
-        // What it said last counts until it is back.
+        // The shutdown announcement counts only until the host returns.
         world.apply(Fault::PowerLoss(A));
         world.run_for(BEAT * 100);
         assert_eq!(fenced(&world), [(B, A)], "seed {seed}");
@@ -92,7 +93,7 @@ fn two_hosts_that_are_cut_from_each_other_do_not_switch_each_other_off() {
         set_fence(&mut world, A, Behaviour::Works, BEAT * 4);
         world.kernel.fences.on_again = Some(BEAT * 15);
         cut(&mut world, A, B);
-        // The one that is back has not heard the other one since.
+        // The rebooted host has not received from its peer since it started, so it does not fence.
         world.run_for(BEAT * 200);
         assert_eq!(fenced(&world), [(A, B)], "seed {seed}");
         assert_eq!(world.kernel.exclusion.changes.len(), 1, "it ran all the time");
@@ -104,7 +105,7 @@ fn two_hosts_that_are_cut_from_each_other_do_not_switch_each_other_off() {
     }
 }
 
-/// Nobody can tell that it is off, and nobody else can start the resource.
+/// The holder cannot know that the standby is off, but no other node can start the resource.
 #[test]
 fn of_two_hosts_the_loss_of_the_one_that_stands_by_interrupts_nothing_though_the_fence_fails() {
     for seed in 0..SEEDS {
@@ -119,7 +120,7 @@ fn of_two_hosts_the_loss_of_the_one_that_stands_by_interrupts_nothing_though_the
         world.apply(Fault::Boot(B));
         world.run_for(BEAT * 20);
         assert!(world.runs_on(A), "seed {seed}");
-        // Its vote is free when the lease is given back.
+        // The standby's vote becomes free when the lease is released.
         world.apply(Fault::Switchover(A, Some(B)));
         world.until(BEAT * 10, "it runs on b", |world| world.runs_on(B));
         assert_eq!(fenced(&world), [], "seed {seed}");
@@ -144,7 +145,7 @@ fn two_hosts_that_lose_their_power_together_go_on_when_both_are_back() {
     }
 }
 
-/// Two hosts of which neither is primary by its file; it runs on `a`.
+/// Two hosts, neither configured as primary. The resource runs on `a`.
 fn equal_pair(seed: u64) -> World {
     running_on(&[Node::new("a", Role::Secondary), Node::new("b", Role::Secondary)], FENCE, seed)
 }
@@ -157,7 +158,7 @@ fn restart(world: &mut World, host: HostId) {
 
 #[test]
 fn a_host_that_is_back_with_its_own_vote_on_disk_lets_the_new_holder_go_first() {
-    // Whether or not its script can say that nothing runs there.
+    // Test both with a working `status` and with one that hangs.
     for (seed, status) in
         (0..LONG_SEEDS).flat_map(|seed| [Behaviour::Works, Behaviour::Hangs].map(|status| (seed, status)))
     {
@@ -178,7 +179,7 @@ fn a_host_that_is_back_with_its_own_vote_on_disk_lets_the_new_holder_go_first() 
 
 #[test]
 fn of_two_hosts_the_one_that_is_left_goes_on_under_its_next_daemon() {
-    // The other one is turned off, has ended in order, cannot be turned off, and is not missed yet.
+    // The four cases: the peer is fenced, has shut down in order, cannot be fenced, or is not yet known to be missing.
     let ways = [
         (Fault::PowerLoss(B), Behaviour::Works, 20, 1),
         (Fault::StopDaemon(B), Behaviour::Works, 20, 0),
@@ -223,7 +224,8 @@ fn of_two_hosts_the_one_that_is_left_has_its_lease_after_a_restart_during_a_paus
     }
 }
 
-/// Two hosts, on `a` of which it runs, and a witness that is in its own file alone; with a file that has all three for each.
+/// Two hosts with the resource on `a`, and a witness that only its own configuration lists. Also returns, for each of
+/// the two hosts, the fault that adds the witness.
 fn pair_and_a_stranger(seed: u64) -> (World, [Fault; 2]) {
     pair_with(Some(FENCE), seed)
 }
@@ -247,11 +249,11 @@ fn pair_with(fence: Option<&'static str>, seed: u64) -> (World, [Fault; 2]) {
     (world, [A, B].map(|host| file(host, 2, 3)))
 }
 
-/// The other one goes on alone by its own file, whatever this one and the third agree on.
+/// The host that does not know the third node continues alone, whatever the other two agree on.
 #[test]
 fn a_third_node_that_only_one_of_two_hosts_knows_of_makes_no_second_majority() {
     let orders: [&[HostId]; 4] = [&[A], &[B], &[A, B], &[B, A]];
-    // The cut comes before the last reload, in the midst of what follows from it, and later.
+    // The partition begins before the last reload, while it takes effect, or later.
     let moments = [None, Some(0), Some(2), Some(500), Some(1_500), Some(10_000)];
     let cases = orders.into_iter().flat_map(|hosts| moments.map(|after_ms| (hosts, after_ms)));
     for (seed, (hosts, after_ms)) in (0..).zip(cases.cycle().take(48)) {
@@ -261,7 +263,7 @@ fn a_third_node_that_only_one_of_two_hosts_knows_of_makes_no_second_majority() {
             if after_ms.is_none() && Some(host) == hosts.last() {
                 cut(&mut world, A, B);
             }
-            // In the second half by a restart.
+            // The second half of the seeds applies the change by a restart.
             if seed >= 24 {
                 world.apply(Fault::KillDaemon(*host));
                 world.at(world.now() + BEAT / 10, Fault::StartDaemon(*host));
@@ -275,12 +277,13 @@ fn a_third_node_that_only_one_of_two_hosts_knows_of_makes_no_second_majority() {
     }
 }
 
-/// Without a fence script, too, one of two goes on alone: when the other has said that it ends, until that votes again.
+/// Even without a fence script, one of two nodes continues alone after its peer has announced a shutdown, until the
+/// peer votes again.
 #[test]
 fn a_host_that_has_ended_and_comes_back_with_a_witness_makes_no_second_majority() {
     for seed in 0..SEEDS {
         let (mut world, [file, _]) = pair_with(None, seed);
-        // Neither has its turn, so no vote is asked for while they hear each other.
+        // Neither node gets a start slot, so no vote is requested while they are connected.
         let steps = [Fault::Crowd(B, true), Fault::StopDaemon(A), Fault::Crowd(A, true), Fault::StartDaemon(A)];
         for step in steps {
             world.apply(step);
@@ -349,13 +352,13 @@ fn a_witness_that_only_one_of_two_hosts_has_dropped_makes_no_second_majority() {
     }
 }
 
-/// It comes back with three nodes in its file, and wins with the third.
+/// The fenced host returns with three nodes in its configuration and wins with the third.
 #[test]
 fn a_host_that_was_turned_off_as_one_of_three_has_not_given_its_vote_as_one_of_two() {
     let cluster = Cluster { fence: Some(FENCE), ..Cluster::new(&THREE).with_lease() };
     for seed in 0..SEEDS {
         let mut world = running(seed);
-        // It waits for its turn, and so stays a standby.
+        // The node waits for a start slot and so remains a standby.
         world.apply(Fault::Crowd(B, true));
         world.apply(Fault::PowerLoss(A));
         world.until(BEAT * 20, "a is fenced", |world| !fenced(world).is_empty());
@@ -384,7 +387,7 @@ fn a_standby_that_has_dropped_the_witness_first_promises_no_takeover() {
     assert!(told.contains("cannot take over: the nodes of before still count here (a b w)"), "{told}");
 }
 
-/// The other one has heard of the witness from both files, and counts it as soon as its vote is free.
+/// The peer has seen the witness in both configurations, and counts it as soon as its vote is free.
 #[test]
 fn one_of_two_hosts_that_has_had_a_witness_in_its_file_does_not_go_on_alone_while_the_other_may_count_it() {
     for (seed, is_heard_again) in (0..LONG_SEEDS).flat_map(|seed| [(seed, false), (seed, true)]) {
@@ -407,14 +410,15 @@ fn one_of_two_hosts_that_has_had_a_witness_in_its_file_does_not_go_on_alone_whil
     }
 }
 
-/// The file of one of two hosts, in which the other one is missing.
+/// The fault that gives one of two hosts a configuration without its peer.
 fn alone_in_file(host: HostId) -> Fault {
     let mut cluster = Cluster::new(&THREE[..2]).with_lease();
     cluster.fence = Some(FENCE);
     Fault::Voters(host, 1, Box::new(cluster.config_with(host.0, |node| node == host.0)))
 }
 
-/// The other one would hear nothing of it any more, have it turned off, and go on beside it when it is back.
+/// Otherwise the removed peer would receive nothing from this host and fence it. Both would run the resource once this
+/// host returned.
 #[test]
 fn one_of_two_hosts_is_not_taken_out_of_the_file_while_it_runs_hastmon() {
     for (seed, hosts) in (0..LONG_SEEDS).flat_map(|seed| [&[A][..], &[B], &[A, B]].map(|hosts| (seed, hosts))) {
@@ -468,17 +472,17 @@ fn a_host_that_could_not_be_turned_off_is_not_taken_for_off_by_later_daemons() {
     }
 }
 
-/// With a `timeout` of one heartbeat a session is given up before its link is. If the next one kept that link open, the late answer would be read and
-/// count for nobody.
+/// With a `timeout` of one heartbeat, a session times out before its link does. If the next session kept that link
+/// open, the late reply would be read but not counted as contact.
 #[test]
 fn of_two_hosts_none_is_turned_off_within_a_lease_of_an_answer_that_came_late_over_a_silent_link() {
     let cluster = Cluster { timeout: BEAT, fence: Some(FENCE), ..Cluster::new(&THREE[..2]).with_lease() };
     for seed in 0..60 {
         let mut world = cluster.build(seed, Detail::Story);
-        // Awake in some runs, and calm in others.
+        // The resource is steady in some runs and not yet in others.
         let anywhere = world.kernel.rng.between((BEAT * 2, BEAT * 14));
         world.run_for(anywhere);
-        // One more question gets through. Its answer is held, and then has a moment to arrive.
+        // One more request gets through. Its reply is held, and then has a short window in which to arrive.
         let (now, held) = (world.now(), world.kernel.rng.between((BEAT, BEAT * 2)));
         world.apply(Fault::Cut(B, A));
         world.at(now + BEAT, Fault::Cut(A, B));

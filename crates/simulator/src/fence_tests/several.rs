@@ -1,8 +1,8 @@
-//! Several resources with a fence script on the same hosts.
+//! Tests of fencing with several resources on the same hosts.
 
 use super::*;
 
-/// Two resources run on `a`.
+/// A cluster in which two resources run on `a`.
 fn both_running(nodes: &[Node], fence: &'static str, seed: u64) -> World {
     let cluster = Cluster { resources: 2, fence: Some(fence), timeout: BEAT, ..Cluster::new(nodes).with_lease() };
     let mut world = cluster.build(seed, Detail::Story);
@@ -12,7 +12,7 @@ fn both_running(nodes: &[Node], fence: &'static str, seed: u64) -> World {
     world
 }
 
-/// A script may cut a host off from the disk of one resource alone.
+/// A fence script may cut a host off from the disk of only one resource.
 #[test]
 fn the_script_is_called_for_each_resource_unless_it_is_shared() {
     let required = " fence /bin/fence\n fence_required on\n fence_shared on\n";
@@ -57,7 +57,7 @@ fn a_host_that_is_being_stopped_turns_nobody_off_for_resources_that_wait_for_the
 fn no_resource_promises_a_takeover_while_the_script_that_it_shares_fails() {
     let mut world = both_running(&THREE[..2], " fence /bin/fence\n fence_shared on\n", 0);
     set_fence(&mut world, B, Behaviour::Fails(1), BEAT * 2);
-    // The other resource calls first.
+    // The other resource runs the fence script first.
     world.apply(Fault::PauseResource(B, Some(BEAT)));
     world.run_for(BEAT / 10);
     world.apply(Fault::PowerLoss(A));

@@ -1,4 +1,5 @@
-//! What connects a worker with its daemon: messages in their order, and the register with the end of its permit. Carries; decides nothing.
+//! The channel between a worker and its daemon: ordered messages, and the shared register that holds the end of the
+//! permit. Makes no decisions.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -13,23 +14,23 @@ use crate::kernel::{FromWorker, Happening, Kernel, What};
 
 /// How long a message between processes of one host takes.
 const CHANNEL_DELAY: (Duration, Duration) = (Duration::from_micros(20), Duration::from_micros(300));
-/// How long a process takes to begin.
+/// How long a process takes to start.
 const SPAWN_DELAY: (Duration, Duration) = (Duration::from_millis(1), Duration::from_millis(5));
 
 #[derive(Debug)]
 pub(crate) struct Channel {
     pub(crate) daemon: Pid,
-    /// What that daemon calls the worker.
+    /// The daemon's identifier for the worker.
     pub(crate) id: WorkerId,
-    /// It is there at once, and the worker wakes a little later.
+    /// Messages for the worker. They are readable at once, but the worker wakes slightly later.
     pub(crate) unread: VecDeque<Input>,
     pub(crate) deadline: Option<Instant>,
-    /// What the worker has said last arrives then.
+    /// When the worker's most recent message arrives at the daemon.
     arrives: Time,
 }
 
 impl Kernel {
-    /// Starts the process of a worker; `None` when the host has no more.
+    /// Spawns a worker process; `None` if the host cannot create more processes.
     pub(crate) fn spawn(&mut self, host: HostId, daemon: Pid, id: WorkerId, charge: Box<Charge>) -> Option<Pid> {
         if self.host(host).no_processes_left {
             return None;
@@ -42,7 +43,7 @@ impl Kernel {
         Some(pid)
     }
 
-    /// It takes the place of the one that the worker had.
+    /// Opens a channel to a worker, replacing its previous one.
     pub(crate) fn open_channel(&mut self, daemon: Pid, id: WorkerId, worker: Pid) {
         let channel = Channel { daemon, id, unread: VecDeque::new(), deadline: None, arrives: self.now };
         self.channels.insert(worker, channel);
@@ -64,13 +65,13 @@ impl Kernel {
         self.agenda.add(channel.arrives, What::Process(channel.daemon, Happening::FromWorker(channel.id, what)));
     }
 
-    /// Tells a daemon when it has read all that a worker has said so far.
+    /// Notifies a daemon once it has read all messages that the worker has sent so far.
     pub(crate) fn hear_out(&mut self, daemon: Pid, id: WorkerId, worker: Option<&Pid>) {
         let arrives = worker.and_then(|pid| self.channels.get(pid)).map_or(self.now, |channel| channel.arrives);
         self.agenda.add(arrives.max(self.now), What::Process(daemon, Happening::FromWorker(id, FromWorker::HeardOut)));
     }
 
-    /// The daemon of a worker is still there.
+    /// Whether the worker's daemon is still running.
     pub(crate) fn is_attended(&self, host: HostId, worker: Pid) -> bool {
         self.channels.get(&worker).is_some_and(|channel| Some(channel.daemon) == self.host(host).daemon)
     }

@@ -1,5 +1,5 @@
-//! The disk of each host, as far as the record of the vote is concerned: slow, failing, and cut off in the middle by a crash. A record is
-//! there as a whole or not at all, as the program writes it.
+//! The simulated disk for vote and pause records. It can be slow or fail, and a crash can interrupt its writes. Each
+//! record is written atomically, as in the real program.
 
 use std::time::Duration;
 
@@ -12,21 +12,21 @@ use crate::kernel::{Happening, Kernel, What};
 
 /// How long an access takes.
 const TAKES: (Duration, Duration) = (Duration::from_micros(100), Duration::from_millis(5));
-/// Between the moment at which a record is on the disk and that at which its daemon knows.
+/// The delay between the completion of a write and the notification of the daemon.
 const TELLS: (Duration, Duration) = (Duration::from_micros(10), Duration::from_millis(1));
 
 impl Kernel {
-    /// Begins to write a record.
+    /// Starts writing a vote record.
     pub(crate) fn write_record(&mut self, host: HostId, pid: Pid, id: (ResourceId, u64), record: Record) {
         self.write(host, pid, id, OnDisk::Vote(record));
     }
 
-    /// Begins to write the record of a pause.
+    /// Starts writing a pause record.
     pub(crate) fn write_pause(&mut self, host: HostId, pid: Pid, id: (ResourceId, u64), record: PauseRecord) {
         self.write(host, pid, id, OnDisk::Pause(record));
     }
 
-    /// What a daemon that starts finds of pauses: at once, since it waits for that.
+    /// The pause records that a starting daemon finds. The read is immediate, because the daemon blocks on it.
     pub(crate) fn pauses_found(&self, host: HostId) -> Vec<PauseRecord> {
         self.host(host).disk.files.iter().filter_map(|files| files.pause.clone()).collect()
     }
@@ -36,7 +36,7 @@ impl Kernel {
         let takes = self.rng.between(TAKES) + self.rng.between((Duration::ZERO, slow));
         let now = self.now;
         let disk = &mut self.host_mut(host).disk;
-        // What a daemon that is gone had yet to write keeps the disk busy no longer.
+        // Pending writes of a daemon that has exited no longer keep the disk busy.
         let is_busy = disk.writes.iter().any(|(_, (resource, _), _)| *resource == id.0);
         let files = &mut disk.files[id.0.0];
         let at = takes + if is_busy { now.max(files.busy_until) } else { now };
@@ -45,7 +45,7 @@ impl Kernel {
         self.agenda.add(at, What::Disk { host, pid, id });
     }
 
-    /// Begins to look for a record.
+    /// Starts reading a vote record.
     pub(crate) fn find_record(&mut self, host: HostId, pid: Pid, resource: String) {
         let slow = self.host(host).disk.slow;
         let takes = self.rng.between(TAKES) + self.rng.between((Duration::ZERO, slow));
@@ -53,7 +53,7 @@ impl Kernel {
         self.agenda.add(at, What::Process(pid, Happening::FindRecord(resource)));
     }
 
-    /// What is found.
+    /// The result of reading a vote record now.
     pub(crate) fn record_found(&self, (host, resource): Site) -> Result<Option<Record>, NotFound> {
         let disk = &self.host(host).disk;
         match (disk.fails, disk.files[resource.0].is_damaged) {
@@ -63,7 +63,7 @@ impl Kernel {
         }
     }
 
-    /// A record is there, unless the disk fails.
+    /// Completes a write. The record is stored unless the disk is failing or full.
     pub(crate) fn disk_writes(&mut self, host: HostId, pid: Pid, id: (ResourceId, u64)) {
         let disk = &mut self.host_mut(host).disk;
         let Some(at) = disk.writes.iter().position(|write| (write.0, write.1) == (pid, id)) else { return };
@@ -80,7 +80,8 @@ impl Kernel {
         self.agenda.add(at, What::Process(pid, happening));
     }
 
-    /// A daemon is gone: of what it was writing some is there and the rest is not.
+    /// Interrupts the pending writes of a daemon that has exited: a random number of them complete, and the rest are
+    /// lost.
     pub(crate) fn cut_off_writes(&mut self, host: HostId, pid: Option<Pid>) {
         let count = self.host(host).disk.writes.iter().filter(|write| pid.is_none_or(|pid| write.0 == pid)).count();
         if count == 0 {

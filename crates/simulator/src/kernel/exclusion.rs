@@ -1,4 +1,4 @@
-//! Watches where the resource runs: when, where, and whether ever on two hosts at once.
+//! Checks mutual exclusion: records when and where a resource runs, and whether it ever runs on two hosts at once.
 
 use crate::agenda::Time;
 use crate::kernel::ids::HostId;
@@ -7,20 +7,20 @@ use crate::kernel::ids::HostId;
 pub(crate) struct Exclusion {
     running: Vec<HostId>,
     since: Time,
-    /// When the resource ran on more than one host: from, to (open while it lasts).
+    /// The intervals in which the resource ran on more than one host. The end is `None` while an overlap lasts.
     pub(crate) overlaps: Vec<(Time, Option<Time>)>,
-    /// Each start and stop: when, where, whether it runs then.
+    /// Each start and stop: the time, the host, and whether the resource runs there afterwards.
     pub(crate) changes: Vec<(Time, HostId, bool)>,
     /// The epoch of the last start.
     epoch: u64,
-    /// Other promises that were broken: when, which.
+    /// Violations of other guarantees, each with its time and description.
     pub(crate) violations: Vec<(Time, String)>,
-    /// A record was lost, or an operator forced a start: epochs may go back.
+    /// Set once a record was lost or an operator forced a start. Epochs may then decrease.
     pub(crate) epochs_excused: bool,
 }
 
 impl Exclusion {
-    /// Notes where it runs now; says whether this is the beginning of an overlap.
+    /// Records where the resource runs now. Returns whether an overlap begins.
     pub(crate) fn note(&mut self, now: Time, running: Vec<HostId>) -> bool {
         let started = running.iter().filter(|host| !self.running.contains(host)).map(|host| (now, *host, true));
         let stopped = self.running.iter().filter(|host| !running.contains(host)).map(|host| (now, *host, false));
@@ -42,7 +42,7 @@ impl Exclusion {
         self.violations.push((now, what.into()));
     }
 
-    /// A `start` begins under an epoch.
+    /// Records that a `start` begins, and checks that its epoch has not decreased.
     pub(crate) fn start(&mut self, now: Time, epoch: u64, is_forced: bool) {
         self.epochs_excused |= is_forced;
         if epoch < self.epoch && !self.epochs_excused {
@@ -51,7 +51,7 @@ impl Exclusion {
         self.epoch = epoch;
     }
 
-    /// What was promised and not kept, in words.
+    /// Describes every violated guarantee.
     pub(crate) fn broken(&self) -> Vec<String> {
         let twice = self.overlaps.iter().map(|(from, to)| {
             let to = to.map_or("the end".to_string(), |to| format!("{:.6}", to.as_secs_f64()));
@@ -67,12 +67,12 @@ impl Exclusion {
         &self.running
     }
 
-    /// Since when it runs where it runs now, and nowhere else.
+    /// When the set of hosts that run the resource last changed.
     pub(crate) const fn since(&self) -> Time {
         self.since
     }
 
-    /// How long it ran on two hosts at once, at the longest.
+    /// The longest time for which the resource ran on two hosts at once.
     pub(crate) fn longest_overlap(&self, now: Time) -> Time {
         self.overlaps.iter().map(|(from, to)| to.unwrap_or(now) - *from).max().unwrap_or_default()
     }

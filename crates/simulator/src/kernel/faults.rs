@@ -1,4 +1,4 @@
-//! What can go wrong, and what an operator may do.
+//! The faults and operator actions that a simulation can inject.
 
 use std::time::Duration;
 
@@ -10,86 +10,89 @@ use crate::kernel::scripts::Mood;
 
 #[derive(Clone, Debug)]
 pub(crate) enum Fault {
-    /// The host is off at once, and nobody is told.
+    /// The host loses power at once. No other host is notified.
     PowerLoss(HostId),
-    /// It is on again, and its daemon starts.
+    /// The host is powered on and its daemon starts.
     Boot(HostId),
     /// SIGKILL to the main daemon.
     KillDaemon(HostId),
-    /// The same in the midst of a turn, after so many more actions of this daemon or the next. Another one starts so much later.
+    /// This daemon or the next one is killed in the middle of a step, after the given number of actions. A new daemon
+    /// starts after the given delay.
     CrashDaemon(HostId, usize, Duration),
-    /// `hastmonctl leave`; the next daemon starts so long after the end of this one.
+    /// `hastmonctl leave`. The next daemon starts after the given delay, counted from the exit of this one.
     Leave(HostId, Duration),
-    /// A daemon begins to start, finds what the last one has left, and hangs until [`StartDaemon`](Self::StartDaemon).
+    /// A starting daemon reads the state left by its predecessor, then hangs until [`StartDaemon`](Self::StartDaemon).
     HangInStart(HostId),
     StartDaemon(HostId),
     /// SIGTERM to the main daemon.
     StopDaemon(HostId),
     /// SIGKILL to the worker that was started last.
     KillWorker(HostId),
-    /// SIGSTOP; the kernel still answers.
+    /// SIGSTOP. The host's kernel still responds.
     Freeze(HostId, Whom),
-    /// SIGCONT to all that is frozen there.
+    /// SIGCONT to all frozen processes of the host.
     Thaw(HostId),
-    /// The whole machine stands still, and its kernel with it.
+    /// The whole host is suspended, including its kernel.
     Pause(HostId),
-    /// The same, and its clock stands still, too: a guest that was stopped for a snapshot or its migration.
+    /// The host is suspended and its clock stops too, like a virtual machine during a snapshot or migration.
     Stun(HostId),
     Resume(HostId),
-    /// The timers of the system run faster than its hardware by so many millionths; less than 0: slower.
+    /// The system's timers run faster than the hardware clock by this many parts per million. A negative value means
+    /// slower.
     Slew(HostId, i64),
-    /// Nothing gets through from the first to the second.
+    /// Nothing is delivered from the first host to the second.
     Cut(HostId, HostId),
     Heal(HostId, HostId),
-    /// Its connections die without a word: a firewall has forgotten them, or its address was taken away. New ones work.
+    /// The host's connections are silently dropped, as when a firewall loses its state or an address is removed. New
+    /// connections work.
     Forget(HostId),
-    /// What goes from the first to the second takes up to so much longer; zero: no longer.
+    /// Sets the maximum extra delay from the first host to the second. Zero removes it.
     Slow(HostId, HostId, Duration),
-    /// A busy machine: its timers fire up to so late; zero: in time again.
+    /// An overloaded host: its timers fire up to this late. Zero ends the fault.
     Lag(HostId, Duration),
-    /// The resource ends by itself.
+    /// The resource exits by itself.
     ResourceDies(HostId),
     SetMood(HostId, Box<Mood>),
-    /// No process can be started any more, or again.
+    /// Whether the host is unable to start processes.
     NoProcesses(HostId, bool),
-    /// The disk neither takes nor gives anything, or does again.
+    /// Whether all disk reads and writes fail.
     DiskFails(HostId, bool),
-    /// It takes nothing, or does again.
+    /// Whether all disk writes fail.
     DiskFull(HostId, bool),
-    /// What is added to the time that each access to the disk takes, at most.
+    /// Sets the maximum extra time for each disk access.
     DiskSlow(HostId, Duration),
-    /// What is on the disk makes no sense from now on, until something is written.
+    /// The records on disk are corrupt until they are written again.
     DiskDamaged(HostId),
-    /// A daemon that does not run will find no record: a new disk, or a container without a volume.
+    /// Removes the records while the daemon is down, as with a new disk or a container without a volume.
     LoseRecords(HostId),
-    /// It will find those that were there when this was called the last time: a snapshot put back.
+    /// Restores the records that existed when this fault was last applied, like restoring a snapshot.
     OldRecords(HostId),
     /// An operator gives all resources of a node this role.
     Operator(HostId, Role),
-    /// An operator wants the resource on another node, or on the best.
+    /// An operator moves the resource to the given node, or to the best one.
     Switchover(HostId, Option<HostId>),
-    /// An operator answers for a primary without a majority.
+    /// An operator forces a node to be primary without a quorum.
     Force(HostId),
-    /// An operator pauses the resource, perhaps for a time.
+    /// An operator pauses the resource, optionally for a limited time.
     PauseResource(HostId, Option<Duration>),
-    /// And ends that.
+    /// An operator ends the pause.
     ResumeResource(HostId),
-    /// The configuration of this node has other voters from now on.
+    /// The node's configuration gets a different voter set.
     Voters(HostId, u32, Box<Config>),
-    /// The same in a hurry. An administrator whose reload is refused takes the change back at once.
+    /// Like `Voters`, but the administrator reverts the change at once if the reload is refused.
     TryVoters(HostId, u32, Box<Config>),
-    /// As many other resources are on their way to run there as may be, so nobody gets a turn; or no longer.
+    /// Whether other resources occupy all start slots of the host.
     Crowd(HostId, bool),
-    /// SIGHUP after the configuration got shorter times, or the first ones again.
+    /// SIGHUP after the configured times were shortened or restored.
     Retime(HostId),
     /// SIGHUP.
     Hangup(HostId),
-    /// SIGHUP after the configuration got another exec and other times, or the old ones again.
+    /// SIGHUP after the configured `exec` and times were changed or restored.
     Reload(HostId),
 }
 
 impl Fault {
-    /// What it is counted as; `None` for what only mends.
+    /// The label under which the fault is counted; `None` for an action that only repairs.
     pub(crate) fn name(&self) -> Option<&'static str> {
         match self {
             Self::PowerLoss(_) => Some("power losses"),
@@ -142,14 +145,14 @@ pub(crate) enum Whom {
     All,
 }
 
-/// What may go wrong.
+/// Selects which faults a run may inject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Weather {
-    /// One thing at a time, of those that a cluster is there for.
+    /// Everyday faults that a cluster is meant to handle, one at a time.
     Fair,
-    /// All that the lease forbids two primaries under.
+    /// All faults under which the lease guarantees at most one primary.
     Rule,
-    /// And what it cannot: a node that stands still for longer than the lease, a `stop` that fails, a host out of processes, daemon and worker
-    /// killed at once, an operator's `--force`.
+    /// Also faults outside that guarantee: a node suspended for longer than the lease, a failing `stop`, a host that
+    /// cannot start processes, daemon and worker killed together, and an operator's `--force`.
     Beyond,
 }

@@ -1,5 +1,5 @@
-//! The fence script of each host: it turns another host off, or fails, or takes too long, and never lies. What it is called for is judged by what
-//! really was heard, and by whom.
+//! The simulated fence script. It powers another host off, fails or times out, but never reports a false success. Each
+//! run is checked against the messages that each host really received.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -18,7 +18,7 @@ use crate::kernel::network::EndId;
 use crate::kernel::scripts::Behaviour;
 use crate::kernel::{Happening, Kernel, What};
 
-/// One call; never used twice.
+/// Identifies one run of the fence script; never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct FenceId(u64);
 
@@ -33,50 +33,52 @@ struct Call {
 
 #[derive(Debug)]
 pub(crate) enum Step {
-    /// Somebody looks whether it may.
+    /// The script starts. The simulator checks at this point whether fencing is allowed.
     Begins,
-    /// The host loses its power.
+    /// The target host loses power.
     Off,
     End(Exit),
 }
 
-/// What one host has heard of another one.
+/// When one host received messages from another.
 #[derive(Clone, Copy, Debug, Default)]
 struct Heard {
     last: Time,
-    /// The same, with what is repeated for a calm resource.
+    /// Like `last`, but also counts repeated heartbeats of a steady resource.
     alive: Time,
-    /// The end of the last silence that was as long as a lease.
+    /// The end of the last silence that lasted a whole lease.
     after_silence: Option<Time>,
 }
 
 #[derive(Debug, Default)]
 pub(crate) struct Fences {
     calls: BTreeMap<FenceId, Call>,
-    /// For each resource, and for any.
+    /// Keyed by receiver, sender and resource. `None` stands for any resource.
     heard: BTreeMap<(HostId, HostId, Option<ResourceId>), Heard>,
-    /// The resource of each session, by who has called whom.
+    /// The resource of each session, keyed by connecting host, accepting host and session number.
     sessions: BTreeMap<(HostId, HostId, u64), ResourceId>,
-    /// When the times in the file of a host were changed last, and its lease until then.
+    /// When each host's configured times last changed, and its lease time before that.
     retimed: BTreeMap<HostId, (Time, Duration)>,
-    /// Hosts that have asked for votes.
+    /// Hosts that have requested votes.
     stood: BTreeSet<HostId>,
-    /// Who was fenced: when, by whom, whom.
+    /// Each completed fencing: the time, the fencing host and the target.
     pub(crate) done: Vec<(Time, HostId, HostId)>,
-    /// What fenced hosts do then: switched off, or on again after this time.
+    /// The delay after which a fenced host is powered on again. With `None` it stays off.
     pub(crate) on_again: Option<Duration>,
 }
 
-/// What is known of a silence may be so many heartbeats old when it is acted on: an answer to a beat that was late itself.
+/// A report of silence may be this many heartbeats old when a node acts on it, because it can be the reply to a delayed
+/// heartbeat.
 const STALE_BEATS: u32 = 3;
-/// The clocks of two nodes differ by a little.
+/// The lease is shortened by one part in this many, to allow for clock drift.
 const DRIFT_PARTS: u32 = 50;
 
 impl Kernel {
-    /// A daemon has read a message of another one. What is only repeated for a calm resource shows no more than that it lives: see `World::judge_fence`.
+    /// Records that a daemon has read a message from another daemon. A repeated heartbeat of a steady resource shows
+    /// only that the sender is alive; see `World::judge_fence`.
     pub(crate) fn note_read(&mut self, end: EndId, message: &List) {
         let Some((by, of)) = self.end(end).map(|end| (end.host, end.peer_host)) else { return };
-        // Without a script no call is ever judged.
+        // Without a fence script there is nothing to check.
         if self.trace.is_off() && self.hosts.iter().all(|host| host.config.resources[0].fence.is_none()) {
             return;
         }
@@ -98,7 +100,7 @@ impl Kernel {
         }
     }
 
-    /// A daemon has read the first message of a session.
+    /// Records that a daemon has read the first message of a session.
     pub(crate) fn note_session(&mut self, end: EndId, number: u64, hello: &List) {
         let session = self.end(end).map(|end| (end.peer_host, end.host, number));
         self.fences.sessions.extend(session.zip(hello.str("resource").map(ResourceId::of)));
@@ -115,13 +117,13 @@ impl Kernel {
         }
     }
 
-    /// Whether a host has heard another one within a lease.
+    /// Whether host `by` has received a message from host `of` within the last lease time.
     pub(crate) fn hears(&self, by: HostId, of: HostId) -> bool {
         let heard = self.fences.heard.get(&(by, of, None));
         heard.is_some_and(|heard| self.now - heard.alive < self.lease_of(by))
     }
 
-    /// A host that votes for itself stands, whether or not another one hears its question.
+    /// Records a host that votes for itself as a candidate, even if no other host receives its request.
     pub(crate) fn note_own_vote(&mut self, host: HostId, record: &Record) {
         self.fences.stood.extend((record.holder == self.host(host).name).then_some(host));
     }
@@ -131,19 +133,21 @@ impl Kernel {
         lease - lease / DRIFT_PARTS
     }
 
-    /// The times in the file of a host are about to change.
+    /// Records the lease time of a host just before its configured times change.
     pub(crate) fn note_retime(&mut self, host: HostId) {
         self.fences.retimed.insert(host, (self.now, self.lease_of(host)));
     }
 
-    /// What a witness has said by the times of a moment ago was true then.
+    /// The lease time by which a host may have reported a silence. Shortly after a change, the previous value still
+    /// counts.
     fn lease_of_witness(&self, host: HostId) -> Duration {
         let stale = self.host(host).config.resources[0].heartbeat_interval * STALE_BEATS;
         let before = self.fences.retimed.get(&host).filter(|(at, _)| self.now - *at <= stale);
         before.map_or(Duration::MAX, |(_, lease)| *lease).min(self.lease_of(host))
     }
 
-    /// The fence script is called. `lease`, `voters`: as they are in force there; the file may have been changed and not read yet.
+    /// Starts the fence script. `lease` and `voters` are the values in effect in the daemon, which may not have
+    /// reloaded a changed configuration yet.
     pub(crate) fn run_fence(
         &mut self,
         (host, resource): Site,
@@ -173,7 +177,7 @@ impl Kernel {
         self.agenda.add(self.now + end.0, What::Fence(id, Step::End(end.1)));
     }
 
-    /// The call for a node is ended, and does no more.
+    /// Aborts the fence script for a node, so that it has no further effect.
     pub(crate) fn end_fence(&mut self, site: Site, node: &str) {
         let ended: Vec<FenceId> = self
             .fences
@@ -205,7 +209,7 @@ impl Kernel {
         }
     }
 
-    /// Whom it is called for, and for which resource.
+    /// The target host and the resource of a fence run.
     pub(crate) fn target_of_fence(&self, id: FenceId) -> Option<Site> {
         self.fences.calls.get(&id).map(|call| (call.target, call.resource))
     }
@@ -214,20 +218,20 @@ impl Kernel {
         self.fences.calls.get(&id).map(|call| call.host)
     }
 
-    /// The calls of a host that is off are gone.
+    /// Discards the fence runs of a host that has lost power.
     pub(crate) fn forget_fences(&mut self, host: HostId) {
         self.fences.calls.retain(|_, call| call.host != host);
     }
 
-    /// The silence of a host has ended so lately that others cannot know it yet.
+    /// Whether a host's silence ended so recently that other hosts cannot know it yet.
     pub(crate) fn is_heard_again(&self, by: HostId, of: HostId, resource: Option<ResourceId>) -> bool {
         let heard = self.fences.heard.get(&(by, of, resource)).copied().unwrap_or_default();
         let stale = self.host(by).config.resources[0].heartbeat_interval * STALE_BEATS;
         heard.after_silence.is_some_and(|ended| self.now - ended <= stale)
     }
 
-    /// Only who stood for the lease is fenced, when a majority has not heard it for a whole lease; of two nodes the other one, when it was
-    /// not heard for any resource.
+    /// Checks that fencing is justified. The target must have campaigned for the lease, and a quorum must have received
+    /// nothing from it for a whole lease. With two nodes, the peer must have been silent for all resources.
     fn judge_fence(&mut self, (host, about): Site, target: HostId, its_lease: Duration, voters: &Voters) {
         let about = Some(about).filter(|_| voters.len() > 2);
         let resource = &self.host(host).config.resources[0];
@@ -236,7 +240,7 @@ impl Kernel {
         let lease_of = |by| if by == host { its_lease } else { self.lease_of_witness(by) };
         let misses = |by: &&HostId| {
             let heard = self.fences.heard.get(&(**by, target, about)).copied().unwrap_or_default();
-            // A daemon that was replaced may have heard it a little later than the one that decides.
+            // A previous daemon on this host may have received a message slightly later than the deciding daemon knows.
             let is_silent = self.now - heard.last + resource.heartbeat_interval / 2 >= lease_of(**by);
             **by != target && (is_silent || self.is_heard_again(**by, target, about))
         };

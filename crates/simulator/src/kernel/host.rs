@@ -1,4 +1,5 @@
-//! A host: its clock, its script's mood, and whether the resource runs on it. Decides nothing about roles.
+//! A simulated host: its clock, its disk, the behaviour of its scripts, and which resources run on it. Makes no
+//! decisions about roles.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -17,7 +18,7 @@ use crate::kernel::What;
 use crate::kernel::ids::{Pid, ResourceId};
 use crate::kernel::scripts::Mood;
 
-/// The resource that every cluster has: the one that dies, is paused and is moved.
+/// The resource that every cluster has. Faults that kill, pause or move a resource apply to this one.
 pub(crate) const RESOURCE: &str = ResourceId::STEM;
 
 #[derive(Debug)]
@@ -25,82 +26,82 @@ pub(crate) struct Host {
     pub(crate) name: String,
     pub(crate) config: Config,
     pub(crate) clock: Clock,
-    /// It has power.
+    /// Whether the host has power.
     pub(crate) up: bool,
-    /// Power, but nothing moves: a virtual machine that its host has paused.
+    /// The host has power but executes nothing, like a paused virtual machine.
     pub(crate) paused: bool,
-    /// Since when its clock stands still as well.
+    /// When the clock stopped, if it is paused too.
     pub(crate) stunned: Option<Time>,
-    /// What comes while it is paused.
+    /// Events that became due while the host was paused.
     pub(crate) deferred: Vec<What>,
     /// The process that accepts connections.
     pub(crate) daemon: Option<Pid>,
-    /// By resource.
+    /// The state of each resource on this host.
     pub(crate) shares: Vec<Share>,
-    /// Its daemon, or the next one, dies after so many more actions, and is away for so long.
+    /// A scheduled crash of this daemon or the next: the number of actions until the crash, and the downtime after it.
     pub(crate) crash: Option<(usize, Duration)>,
-    /// Its daemon is about to end, and the next one starts so much later.
+    /// Set when the daemon is about to exit: the delay until the next one starts.
     pub(crate) back_after: Option<Duration>,
-    /// What a daemon has noted that has made way for the next one.
+    /// The roles that a daemon saved for its successor on `hastmonctl leave`.
     pub(crate) roles: Roles,
-    /// What a daemon has found that hangs in its start.
+    /// The state read by a daemon that hangs during startup.
     pub(crate) found: Option<Found>,
     pub(crate) mood: Mood,
     pub(crate) no_processes_left: bool,
-    /// How late its timers may fire.
+    /// How late the host's timers may fire.
     pub(crate) lateness: Duration,
     pub(crate) disk: Disk,
-    /// Of the list of nodes in its configuration.
+    /// The version of the node list in the host's configuration.
     pub(crate) edition: u32,
     pub(crate) is_shorter: bool,
 }
 
-/// What a host has of one resource while it has power.
+/// The state of one resource on a host. It is lost when the host loses power.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Share {
-    /// The worker that may act here; others wait for its end.
+    /// The worker that holds the resource's lock. Other workers wait for it to exit.
     pub(crate) lock: Option<Pid>,
-    /// The last one that had it was killed, and had no daemon to remove its lock.
+    /// The last lock holder was killed while no daemon was running to remove its lock.
     pub(crate) is_lock_left: bool,
-    /// What a worker has noted as running.
+    /// What a worker has recorded as running in its state file.
     pub(crate) noted: Option<Started>,
-    /// The daemon has found a note whose worker was still there: its first worker reads that.
+    /// The daemon found a state file whose worker was still alive. The daemon's first worker must read that file.
     pub(crate) is_note_read: bool,
-    /// The resource runs.
+    /// Whether the resource runs.
     pub(crate) runs: bool,
 }
 
-/// What a disk has of one resource.
+/// The files of one resource on a disk.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Files {
-    /// That of the vote.
+    /// The vote record.
     pub(crate) record: Option<Record>,
-    /// And that of the pause.
+    /// The pause record.
     pub(crate) pause: Option<PauseRecord>,
-    /// What was there when somebody made a copy.
+    /// The records as of the last snapshot.
     pub(crate) copy: (Option<Record>, Option<PauseRecord>),
-    /// What is there makes no sense.
+    /// Whether the vote record is corrupt.
     pub(crate) is_damaged: bool,
-    /// When the last record that is on its way will be there. Those of other resources do not wait for it.
+    /// When the last pending write completes. Writes for other resources do not wait for it.
     pub(super) busy_until: Time,
 }
 
-/// What outlives a loss of power.
+/// The state that survives a power loss.
 #[derive(Debug, Default)]
 pub(crate) struct Disk {
-    /// By resource.
+    /// The files of each resource.
     pub(crate) files: Vec<Files>,
-    /// It neither takes nor gives anything.
+    /// All reads and writes fail.
     pub(crate) fails: bool,
-    /// It gives what it has, and takes nothing.
+    /// Reads work, but writes fail.
     pub(crate) is_full: bool,
-    /// What is added to the time that each access takes.
+    /// The maximum extra time for each access.
     pub(crate) slow: Duration,
-    /// Records on their way to it, in their order: by which process, and named how.
+    /// Pending writes in order, each with its process and its identifier.
     pub(super) writes: VecDeque<(Pid, (ResourceId, u64), OnDisk)>,
 }
 
-/// What is written.
+/// The content of a write.
 #[derive(Clone, Debug)]
 pub(crate) enum OnDisk {
     Vote(Record),
@@ -108,7 +109,7 @@ pub(crate) enum OnDisk {
 }
 
 impl Files {
-    /// It is there.
+    /// Stores a record whose write has completed.
     pub(super) fn take(&mut self, what: OnDisk) {
         match what {
             OnDisk::Vote(record) => (self.record, self.is_damaged) = (Some(record), false),
@@ -117,7 +118,7 @@ impl Files {
     }
 }
 
-/// How late a timer fires on a machine that has nothing else to do.
+/// How late a timer may fire on an idle host.
 pub(crate) const LATENESS: Duration = Duration::from_millis(1);
 
 impl Host {
@@ -147,7 +148,7 @@ impl Host {
 }
 
 impl Host {
-    /// Whether its daemon dies before the next action.
+    /// Counts down to a scheduled crash. Returns whether the daemon crashes before its next action.
     pub(crate) fn crashes(&mut self) -> bool {
         let Some((left, away)) = self.crash else { return false };
         self.crash = left.checked_sub(1).map(|left| (left, away));
@@ -155,9 +156,9 @@ impl Host {
         left == 0
     }
 
-    /// The administrator adds or removes a node.
+    /// Adds or removes a node in the configuration.
     ///
-    /// `edition`: the number of the change; a later one is not undone.
+    /// `edition` numbers the changes. A change older than the current one is ignored.
     pub(crate) fn change_voters(&mut self, edition: u32, new: &Config) {
         if edition < self.edition {
             return;
@@ -172,12 +173,13 @@ impl Host {
         }
     }
 
-    /// With no turn to be had every resource waits for its own, as it does while others are being started.
+    /// Removes or restores all start slots. Without a slot every resource stays queued, as it does while other
+    /// resources are starting.
     pub(crate) const fn crowd(&mut self, is_crowded: bool) {
         self.config.max_hooks = if is_crowded { 0 } else { DEFAULT_MAX_HOOKS };
     }
 
-    /// The administrator edits the lengths of time alone: shorter, or the first ones again.
+    /// Shortens the configured times, or restores them if they are already shortened.
     pub(crate) fn change_times(&mut self) {
         let shorter = self.is_shorter;
         self.is_shorter = !shorter;
@@ -189,7 +191,7 @@ impl Host {
         }
     }
 
-    /// The administrator edits the configuration: another exec and other times, or the first ones again.
+    /// Changes the configured `exec` and heartbeat interval, or restores them if they are already changed.
     pub(crate) fn change_config(&mut self) {
         for resource in &mut self.config.resources {
             let exec = resource.exec.to_string();
@@ -202,20 +204,20 @@ impl Host {
     }
 }
 
-/// A clock that nobody sets, as far from the truth as clocks of that kind may be.
+/// A monotonic clock with drift.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Clock {
-    /// What it shows at the start of the simulation.
+    /// The clock's reading at the start of the simulation.
     pub(crate) origin: Duration,
-    /// How much faster than true time it runs, in millionths; less than 0: slower.
+    /// How much faster than true time the clock runs, in parts per million. A negative value means slower.
     pub(crate) drift_ppm: i64,
-    /// How much faster than it the timers of the system run, whose clock is slewed.
+    /// How much faster than this clock the system's slewed timers run, in parts per million.
     pub(crate) slew_ppm: i64,
-    /// How long it stood still, with all of its host, by its own pace.
+    /// The total time for which the clock was stopped with its host, measured at its own rate.
     pub(crate) stood: Duration,
 }
 
-/// The most that chronyd slews a clock by, in millionths.
+/// The maximum rate at which chronyd slews a clock, in parts per million.
 pub(crate) const MOST_SLEWED_PPM: i64 = 83_333;
 const MILLION: i128 = 1_000_000;
 
@@ -224,12 +226,12 @@ impl Clock {
         Self { origin, drift_ppm, slew_ppm: 0, stood: Duration::ZERO }
     }
 
-    /// It has stood still since then.
+    /// Records that the clock was stopped from `since` until `now`.
     pub(crate) fn stand_still(&mut self, since: Time, now: Time) {
         self.stood += self.read(now).since(self.read(since));
     }
 
-    /// When the program's alarm rings that is set now for the moment at which this clock shows `shown`.
+    /// The true time at which a timer fires that is set now for the clock reading `shown`.
     pub(crate) fn rings(self, now: Time, shown: Instant) -> Option<Time> {
         if self.slew_ppm == 0 || shown == FOR_EVER {
             return self.when(shown);
@@ -245,15 +247,15 @@ impl Clock {
         }
     }
 
-    /// What it shows at a moment.
+    /// The clock's reading at the true time `now`.
     pub(crate) fn read(self, now: Time) -> Instant {
-        // In two parts, which fit into 64 bits: to divide 128 takes many times as long.
+        // Computed in two parts that fit into 64 bits, because 128-bit division is much slower.
         let (elapsed, million) = (i64::try_from(now.as_nanos()).unwrap(), MILLION as i64);
         let shown = elapsed + elapsed / million * self.drift_ppm + elapsed % million * self.drift_ppm / million;
         Instant::from_nanos(u64::try_from(self.origin.as_nanos()).unwrap() + u64::try_from(shown).unwrap()) - self.stood
     }
 
-    /// When it will show at least `shown`; `None` when that is out of this world.
+    /// The true time at which the clock reads at least `shown`; `None` if that is out of range.
     pub(crate) fn when(self, shown: Instant) -> Option<Time> {
         let origin = u64::try_from(self.origin.as_nanos()).unwrap();
         let elapsed = i128::from((shown + self.stood).as_nanos().saturating_sub(origin));

@@ -1,8 +1,8 @@
-//! What hosts, processes and resources are called.
+//! Identifiers of hosts, processes and resources.
 
 use std::net::{IpAddr, Ipv4Addr};
 
-/// A host.
+/// The index of a host.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct HostId(pub(crate) usize);
 
@@ -19,17 +19,17 @@ impl HostId {
     }
 }
 
-/// A process of a daemon or a worker; never used twice.
+/// Identifies a daemon or worker process; never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct Pid(pub(crate) u64);
 
-/// A resource. Most clusters have the first one alone.
+/// The index of a resource. Most clusters have only the first one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct ResourceId(pub(crate) usize);
 
 impl ResourceId {
     pub(crate) const FIRST: Self = Self(0);
-    /// The name of the first; the others have their numbers behind it.
+    /// The name of the first resource. The others append their index to it.
     pub(crate) const STEM: &str = "web";
 
     pub(crate) fn of(name: &str) -> Self {
@@ -40,7 +40,7 @@ impl ResourceId {
         if self == Self::FIRST { Self::STEM.to_string() } else { format!("{}{}", Self::STEM, self.0) }
     }
 
-    /// What stands in front of a line about it.
+    /// The prefix of trace lines about this resource.
     pub(crate) fn prefix(self) -> String {
         if self == Self::FIRST { String::new() } else { format!("{}: ", self.name()) }
     }

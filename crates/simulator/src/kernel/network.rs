@@ -1,5 +1,6 @@
-//! A network that behaves like TCP: in order, held while a way is cut, silent when a host is gone, a reset when only a process is.
-//! Messages travel as lists: that bytes give back the list that they were made of is tested with the codec, and asserted here.
+//! A simulated network that behaves like TCP. Delivery is ordered, and packets are held while a path is cut. A dead
+//! host is silent, whereas a dead process causes a reset. Messages travel as decoded lists; each send asserts that
+//! encoding and decoding returns the same list.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -13,7 +14,7 @@ use crate::agenda::Time;
 use crate::kernel::ids::{HostId, Pid};
 use crate::kernel::{Happening, Kernel, What};
 
-/// One end of a connection; never used twice.
+/// Identifies one endpoint of a connection; never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct EndId(pub(crate) u64);
 
@@ -25,38 +26,38 @@ pub(crate) enum Packet {
     Data(Version, List),
     Fin,
     Reset,
-    /// What was held is sent again. What has come meanwhile stays behind it.
+    /// Triggers the retransmission of held packets. Packets that arrived in the meantime stay behind them.
     Resent,
 }
 
 #[derive(Debug)]
 pub(crate) struct End {
     pub(crate) host: HostId,
-    /// Who reads from it; nobody until it is accepted.
+    /// The process that reads from this endpoint; `None` until the connection is accepted.
     owner: Option<Pid>,
     peer: EndId,
     pub(crate) peer_host: HostId,
     pub(crate) local: SocketAddr,
     pub(crate) remote: SocketAddr,
     inbox: VecDeque<(Version, List)>,
-    /// Why nothing more will come.
+    /// Why the connection was closed, if it was.
     closed: Option<&'static str>,
-    /// Nothing that is sent to this end from now on arrives earlier.
+    /// The earliest arrival time for further packets to this endpoint. This keeps them in order.
     arrives: Time,
-    /// On its way to this end, on a way that is cut.
+    /// Packets for this endpoint that are held because the path is cut.
     held: Vec<Packet>,
-    /// Something was sent from here to a host without power.
+    /// A packet was sent from this endpoint to a host without power.
     unheard: bool,
-    /// Nothing arrives here any more, and nobody is told.
+    /// The connection was silently dropped: nothing arrives here any more.
     is_forgotten: bool,
 }
 
-/// What was held while a way was cut is sent again within this time after it is whole.
+/// Held packets are retransmitted within this time after the path is restored.
 const RESENT_WITHIN: (Duration, Duration) = (Duration::from_millis(1), Duration::from_secs(1));
 const FIRST_EPHEMERAL_PORT: u64 = 20_000;
 
 impl Kernel {
-    /// Begins to connect. What comes of it happens to `owner`.
+    /// Starts connecting. The resulting events are delivered to `owner`.
     pub(crate) fn connect(&mut self, owner: Pid, host: HostId, to: &Address) -> EndId {
         let Name::Ip(ip) = to.host else { panic!("{to}: the simulated network has no names") };
         let (near, far) = (EndId(self.new_id()), EndId(self.new_id()));
@@ -101,7 +102,7 @@ impl Kernel {
         self.ends.get(&end)
     }
 
-    /// Sends a message, unless the end is gone.
+    /// Sends a protocol 0 message, unless the endpoint is closed.
     pub(crate) fn send(&mut self, end: EndId, message: List) {
         self.send_as(Version::V0, end, message);
     }
@@ -131,7 +132,7 @@ impl Kernel {
         }
     }
 
-    /// A process is gone, and its descriptors with it.
+    /// Closes all connections of a process that has exited.
     pub(crate) fn close_all_of(&mut self, pid: Pid) {
         let own: Vec<_> = self.ends.iter().filter(|(_, end)| end.owner == Some(pid)).map(|(id, _)| *id).collect();
         own.into_iter().for_each(|end| self.close(end));
@@ -147,7 +148,7 @@ impl Kernel {
         self.ends.get_mut(&end)?.inbox.pop_front()
     }
 
-    /// Why nothing more will come, when all that has come is read.
+    /// Why the connection was closed, if it was. Call this after reading all messages.
     pub(crate) fn is_closed(&self, end: EndId) -> Option<&'static str> {
         self.ends.get(&end).map_or(Some("closed here"), |end| end.closed)
     }
@@ -227,7 +228,7 @@ impl Kernel {
         }
     }
 
-    /// At a host that knows nothing of the connection (any more): it says so, if it has power.
+    /// Handles a packet for a connection that the host does not know. The host replies with a reset if it has power.
     fn arrives_nowhere(&mut self, from: EndId, host: HostId, packet: &Packet) {
         let power = self.host(host).up;
         let Some(sender) = self.ends.get_mut(&from).filter(|sender| !sender.is_forgotten) else { return };
@@ -243,7 +244,7 @@ impl Kernel {
         self.cuts.insert((from, to));
     }
 
-    /// All connections that a host has made or accepted die without a word. New ones work.
+    /// Silently drops all established connections of a host. New connections work.
     pub(crate) fn forget_connections(&mut self, host: HostId) {
         let is_made = |end: &End| self.ends.get(&end.peer).is_some_and(|peer| peer.owner.is_some());
         let of_host = self.ends.iter().filter(|(_, end)| end.host == host || end.peer_host == host);
@@ -254,23 +255,23 @@ impl Kernel {
         }
     }
 
-    /// What is sent from now on takes up to `extra` longer.
+    /// Delays further packets on this path by up to `extra`.
     pub(crate) fn slow_down(&mut self, from: HostId, to: HostId, extra: Duration) {
         self.slow.insert((from, to), extra);
     }
 
-    /// What was held arrives, in order.
+    /// Restores a path. Held packets arrive in order.
     pub(crate) fn heal(&mut self, from: HostId, to: HostId) {
         self.cuts.remove(&(from, to));
         self.release(|end| end.peer_host == from && end.host == to);
     }
 
-    /// The host has lost power: what it knew of its connections is gone, and nobody is told.
+    /// Discards the endpoints of a host that has lost power, without notifying their peers.
     pub(crate) fn lose_power(&mut self, host: HostId) {
         self.ends.retain(|_, end| end.host != host);
     }
 
-    /// The host has power again, and answers to what it knows nothing of.
+    /// Handles the return of power: the host resets the connections that it no longer knows.
     pub(crate) fn gain_power(&mut self, host: HostId) {
         let unheard: Vec<_> =
             self.ends.iter().filter(|(_, end)| end.unheard && end.peer_host == host).map(|(id, _)| *id).collect();

@@ -1,5 +1,5 @@
-//! The exec script of each host: how long each hook takes, whether it works, and what it does to the resource. A `start` that is killed may
-//! have started; a script whose worker is gone goes on.
+//! The simulated exec script: how long each hook takes, whether it succeeds, and its effect on the resource. A killed
+//! `start` may still have started the resource. A script keeps running after its worker has exited.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use crate::agenda::Time;
 use crate::kernel::ids::{HostId, Pid, ResourceId, Site};
 use crate::kernel::{Happening, Kernel, What};
 
-/// One process of a script; never used twice.
+/// Identifies one script process; never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct ScriptId(u64);
 
@@ -29,29 +29,30 @@ pub(crate) struct Script {
     hook: Hook,
     since: Time,
     behaviour: Behaviour,
-    /// It has done to the resource what it was called for.
+    /// The hook has had its effect on the resource.
     done: bool,
     ended: bool,
-    /// A main daemon has called it, for a calm resource. Those go with it, and nobody looks for them.
+    /// The daemon ran this script for a steady resource. Such scripts exit with the daemon and are never treated as
+    /// orphans.
     is_check: bool,
 }
 
 /// How one kind of hook behaves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Behaviour {
-    /// It does what it is asked, and says so.
+    /// The hook has its effect and reports success.
     Works,
-    /// It ends with this code and has done nothing.
+    /// The hook exits with this code and has no effect.
     Fails(i32),
-    /// It hangs until TERM.
+    /// The hook hangs until SIGTERM.
     Hangs,
-    /// It hangs until KILL.
+    /// The hook hangs until SIGKILL.
     IgnoresTerm,
-    /// It hangs in the kernel, for ever.
+    /// The hook hangs in the kernel forever.
     Unkillable,
 }
 
-/// How the script of a host behaves at present.
+/// The current behaviour and duration of each hook on a host.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Mood {
     pub(crate) start: Behaviour,
@@ -64,9 +65,9 @@ pub(crate) struct Mood {
     pub(crate) kill_takes: (Duration, Duration),
     pub(crate) status_takes: (Duration, Duration),
     pub(crate) notices_take: (Duration, Duration),
-    /// `stop` has its effect when it ends, not before.
+    /// `stop` takes effect only at the moment it exits.
     pub(crate) stops_last: bool,
-    /// The fence script, where there is one.
+    /// The behaviour of the fence script, if one is configured.
     pub(crate) fence: Behaviour,
     pub(crate) fence_takes: (Duration, Duration),
 }
@@ -76,7 +77,7 @@ const fn ms(least: u64, most: u64) -> (Duration, Duration) {
 }
 
 impl Mood {
-    /// A script that works, and is quick.
+    /// A profile in which all hooks are fast and succeed.
     pub(crate) const fn good() -> Self {
         Self {
             start: Behaviour::Works,
@@ -106,7 +107,7 @@ impl Mood {
     }
 }
 
-/// How long a script takes to end after a signal.
+/// How long a script takes to exit after a signal.
 const DYING: (Duration, Duration) = ms(1, 10);
 const SIGTERM: i32 = 15;
 const SIGKILL: i32 = 9;
@@ -150,12 +151,12 @@ impl Kernel {
         }
     }
 
-    /// Sends TERM to the script of a call.
+    /// Sends SIGTERM to the script of a hook run.
     pub(crate) fn terminate_script(&mut self, worker: Pid, call: u64) {
         self.signal_script(worker, call, SIGTERM);
     }
 
-    /// Sends KILL to the script of a call.
+    /// Sends SIGKILL to the script of a hook run.
     pub(crate) fn kill_script(&mut self, worker: Pid, call: u64) {
         self.signal_script(worker, call, SIGKILL);
     }
@@ -172,7 +173,7 @@ impl Kernel {
             return;
         }
         script.ended = true;
-        // Half of those that are killed while they start have done it.
+        // Half of the killed `start` hooks have already started the resource.
         let half_done = script.hook == Hook::Start && !script.done;
         let id = *id;
         let at = self.now + self.rng.between(DYING);
@@ -195,7 +196,7 @@ impl Kernel {
             },
             Step::Effect => {}
             Step::End(exit) => {
-                // What a signal ends does not end by itself any more.
+                // A script that was terminated by a signal does not also exit normally.
                 if script.ended && !matches!(exit, Exit::Signal(_)) {
                     return;
                 }
@@ -211,7 +212,7 @@ impl Kernel {
         }
     }
 
-    /// The resource starts or stops to run, whoever did it.
+    /// Records that the resource starts or stops running, for any reason.
     pub(crate) fn set_runs(&mut self, site @ (host, resource): Site, runs: bool, why: &str) {
         if self.share(site).runs == runs {
             return;
@@ -222,7 +223,7 @@ impl Kernel {
         self.count_running();
     }
 
-    /// Notes where each resource runs now, after something has changed that.
+    /// Updates the exclusion checkers with the hosts on which each resource runs now.
     pub(crate) fn count_running(&mut self) {
         for resource in self.resources() {
             let (now, hosts) = (self.now, self.hosts.iter().enumerate());
@@ -240,14 +241,14 @@ impl Kernel {
         self.scripts.get(&id).map(|script| script.host)
     }
 
-    /// A `start` is under way, whoever has asked for it.
+    /// Whether a `start` is running, for any worker.
     pub(crate) fn is_starting(&self, site: Site) -> bool {
         self.scripts
             .values()
             .any(|script| (script.host, script.resource) == site && script.hook == Hook::Start && !script.ended)
     }
 
-    /// Calls for a resource on a host that another worker has made.
+    /// The running hooks that other workers started for this resource on this host.
     pub(crate) fn scripts_of_others(&self, site: Site, worker: Pid) -> Vec<(Pid, u64, Hook)> {
         let is_other =
             |script: &&Script| (script.host, script.resource) == site && script.worker != worker && !script.is_check;
@@ -255,7 +256,7 @@ impl Kernel {
         others.map(|script| (script.worker, script.call, script.hook)).collect()
     }
 
-    /// All processes of the host are gone.
+    /// Discards all script processes of a host.
     pub(crate) fn forget_scripts(&mut self, host: HostId) {
         self.scripts.retain(|_, script| script.host != host);
     }

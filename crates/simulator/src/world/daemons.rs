@@ -1,4 +1,4 @@
-//! The start and the end of the process of a daemon: what it finds of the one before, and what it leaves.
+//! Startup and exit of a simulated daemon: the state it recovers from its predecessor, and the state it leaves behind.
 
 use std::time::Duration;
 
@@ -25,7 +25,8 @@ impl World {
         self.happen_to(pid, Happening::Begins);
     }
 
-    /// The first step of a daemon, where one can start.
+    /// The first step of a daemon's startup: finds running workers and saved state. Does nothing if no daemon can start
+    /// on the host.
     pub(super) fn search(&mut self, host: HostId) {
         let there = self.kernel.host(host);
         if !there.up || there.paused || there.daemon.is_some() || there.found.is_some() {
@@ -44,7 +45,7 @@ impl World {
         self.kernel.host_mut(host).found = Some(found);
     }
 
-    /// One that does not answer in time, or is ending, is dismissed.
+    /// Asks a worker whether it can be adopted. A worker that is frozen or shutting down is dismissed.
     fn ask_worker(&mut self, pid: Pid) -> Option<Waiting> {
         if self.frozen.contains_key(&pid) {
             self.kernel.tell_worker(pid, Input::Dismissed);

@@ -1,4 +1,4 @@
-//! The faults against which hastmon promises nothing: in a world that is `gentle` or `strict` they do not happen.
+//! The faults that are outside hastmon's guarantees. They are skipped if `gentle` or `strict` is set.
 
 use hastmon_core::lease::Voters;
 use hastmon_core::lease::record::Record;
@@ -10,7 +10,7 @@ use crate::kernel::host::Host;
 use crate::kernel::ids::{HostId, Pid, ResourceId};
 
 impl World {
-    /// Whether a host that is up, beside this one, has the record of a vote.
+    /// Whether another host that is up has a record of a vote.
     fn others_have_voted(&self, host: HostId, resource: ResourceId) -> bool {
         let others = self.kernel.hosts.iter().enumerate().filter(|(at, other)| *at != host.0 && other.up);
         others.filter_map(|(_, other)| other.disk.files[resource.0].record.as_ref()).any(|record| record.epoch > 0)
@@ -42,10 +42,11 @@ impl World {
             | Fault::StopDaemon(host)
             | Fault::Leave(host, _)
             | Fault::Freeze(host, Whom::Daemon) => (*host, true, false),
-            // They are short: both are back soon.
+            // These faults are short, so daemon and worker both continue soon.
             Fault::Freeze(host, Whom::All) | Fault::Pause(host) => (*host, true, true),
-            // With all records at once nobody knows of a lease that may still run, and a vote that is kept binds for longer than a voter waits.
-            // The record says, too, who voted last: nodes that have lost it and get an old list of nodes could be a majority of that.
+            // If all records are lost at once, no node knows of a lease that may still run. A pinned vote is bound for
+            // longer than a voter without a record waits. The record also stores the last voter set: nodes that lose it
+            // and get an old node list could form a quorum of that list.
             Fault::LoseRecords(host) => {
                 let Host { disk, config, .. } = self.kernel.host(*host);
                 let is_needed = |record: &Record| {
@@ -57,7 +58,7 @@ impl World {
                     || !self.others_have_voted(*host, resource)
                     || self.have_voters_changed();
             }
-            // Times that are shortened then come to the same.
+            // Shortening the times after a record was lost has the same effect.
             Fault::Retime(host) => {
                 return !self.kernel.host(*host).is_shorter
                     && self.faults.contains_key("lost records")
@@ -76,21 +77,23 @@ impl World {
         match (hits_daemon, hits_workers) {
             (true, true) => paused || (busy && !(daemon && worker)),
             (true, false) => paused || (busy && !worker),
-            // One that has not begun yet cannot be told from one that stands still.
+            // A worker that is still starting cannot be distinguished from a frozen one.
             _ => paused || !daemon || (matches!(fault, Fault::Freeze(..)) && busy && !worker),
         }
     }
 
-    /// The file of a host is two changes or more from the voters on some disk, or has one of two, either of which may go on alone. Its record alone
-    /// keeps it from voting with a majority that has no node in common with one of those.
+    /// Whether a host's configuration is two or more changes away from the voter set in some record, or lists only one
+    /// node of two that may each continue alone. Only the host's own record then keeps it from forming a second,
+    /// disjoint quorum.
     fn is_far_ahead(&self, host: HostId, resource: ResourceId) -> bool {
         let file = Voters::of(&self.kernel.host(host).config.resources[0]);
         let mut records = self.kernel.hosts.iter().filter_map(|host| host.disk.files[resource.0].record.as_ref());
         records.any(|record| record.voters.difference(&file).len() > 1 || (record.voters.len(), file.len()) == (2, 1))
     }
 
-    /// A voter without its record waits by its own file or by the candidate's. Both have shorter times than it has promised, though the manual has them
-    /// shortened on the primary first.
+    /// Whether a voter that loses its record would wait too briefly. It waits for the hold in its own or the
+    /// candidate's configuration, and both are shorter than the hold it promised. The manual avoids this by shortening
+    /// the times on the primary first.
     fn are_times_forgotten(&self, voter: usize, record: &Record) -> bool {
         let is_shorter = |host: &Host| terms(&host.config.resources[0]).hold() < record.hold;
         let mut others = self.kernel.hosts.iter().enumerate().filter(|(at, _)| *at != voter);

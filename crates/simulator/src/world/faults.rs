@@ -1,4 +1,4 @@
-//! What each fault does to hosts and processes.
+//! The effect of each fault on hosts and processes.
 
 use hastmon_core::lease::record::Record;
 use hastmon_core::pause::PauseRecord;
@@ -12,7 +12,7 @@ use crate::kernel::host::{Files, LATENESS, RESOURCE};
 use crate::kernel::ids::{HostId, Pid, ResourceId};
 
 impl World {
-    /// Something goes wrong now.
+    /// Injects a fault now.
     pub(crate) fn apply(&mut self, fault: Fault) {
         if self.gentle && self.would_abandon(&fault) || self.strict && self.is_beyond_the_rule(&fault) {
             return;
@@ -77,7 +77,7 @@ impl World {
         }
     }
 
-    /// An operator asks for something.
+    /// Sends an operator's command to a daemon.
     fn ask(&mut self, fault: Fault) {
         match fault {
             Fault::Operator(host, role) => {
@@ -106,7 +106,7 @@ impl World {
         }
     }
 
-    /// The configuration of a host changes, and its daemon is told to read it.
+    /// Changes the configuration of a host and sends SIGHUP to its daemon.
     fn change_file(&mut self, fault: Fault) {
         match fault {
             Fault::Hangup(host) => self.tell_daemon(host, Happening::Hangup),
@@ -131,7 +131,8 @@ impl World {
         }
     }
 
-    /// Other records are on the disk of a host whose daemon does not run. Who has lost its record does not know which epochs it has seen.
+    /// Replaces the records on a host whose daemon is down. A node that has lost its record does not know which epochs
+    /// it has seen, so epochs may then decrease.
     fn replace_records(&mut self, host: HostId, by: impl Fn(&mut Files) -> (Option<Record>, Option<PauseRecord>)) {
         let is_unread = self.daemon_of(host).is_none();
         for resource in self.kernel.resources() {
@@ -188,7 +189,8 @@ impl World {
         }
     }
 
-    /// What has waited is found in its order, but for the timer: a process looks at its clock whenever it likes.
+    /// Continues the frozen processes of a host. Queued events keep their order, except for timers, because a process
+    /// may read its clock at any point.
     pub(super) fn thaw(&mut self, host: HostId) {
         let pids: Vec<Pid> = self.frozen.keys().copied().filter(|pid| self.processes[pid].host() == host).collect();
         for pid in pids {

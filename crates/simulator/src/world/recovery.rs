@@ -1,4 +1,4 @@
-//! What an operator does after a storm, so that the resource has to run again.
+//! The operator's repairs after a random fault run. After them, the resource must run again.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use crate::kernel::ids::HostId;
 use crate::kernel::scripts::Mood;
 
 impl World {
-    /// Ends all faults, and has an operator put every node that is off back to work.
+    /// Ends all faults and returns every node to service, except those in `off`.
     pub(crate) fn recover(&mut self, roles: &[Role], off: &[HostId], beat: Duration) {
         self.kernel.trace.tell(self.kernel.now, "####", || "all faults end".to_string());
         let hosts: Vec<HostId> = (0..self.kernel.hosts.len()).map(HostId).collect();
@@ -34,11 +34,12 @@ impl World {
                 self.kernel.heal(*host, *other);
                 self.kernel.slow_down(*host, *other, Duration::ZERO);
             }
-            // What was refused while another change was under way is asked for again: last when a voter without its record has waited for the longest hold.
+            // Repeat reloads that may have been refused during another change. The last comes after a voter without a
+            // record has waited for the longest hold.
             for after in [1, 10, 20, 120] {
                 self.at(self.kernel.now + beat * after, Fault::Hangup(*host));
             }
-            // A node that was forgotten for more than one change is started anew.
+            // Restart a node that has missed more than one membership change.
             let now = self.kernel.now;
             if self.kernel.lease && self.daemon(*host).is_some() && !self.has_read_voters(*host) {
                 self.at(now + beat, Fault::StopDaemon(*host));
@@ -53,8 +54,8 @@ impl World {
         }
     }
 
-    /// What the log advises when the nodes have gone so different ways with their voters that no majority is left of any: nothing runs anywhere, the
-    /// records are removed, and all start again.
+    /// Stops all daemons, removes the vote records and starts all daemons again. The log recommends this when the voter
+    /// sets have diverged so far that none has a quorum.
     pub(crate) fn start_over(&mut self, roles: &[Role], off: &[HostId], beat: Duration) {
         self.kernel.trace.tell(self.kernel.now, "####", || "the records of all nodes are removed".to_string());
         let hosts: Vec<HostId> = (0..self.kernel.hosts.len()).map(HostId).filter(|host| !off.contains(host)).collect();
@@ -70,11 +71,11 @@ impl World {
         hosts.iter().for_each(|host| self.apply(Fault::Operator(*host, roles[host.0])));
     }
 
-    /// The daemon of a host goes by the list of nodes in its configuration.
+    /// Whether the host's daemon uses the node list in its configuration.
     fn has_read_voters(&self, host: HostId) -> bool {
         let mut wanted = self.kernel.host(host).config.resources[0].nodes.clone();
         wanted.sort();
-        // None are known where the vote is bound since before a restart.
+        // The list is empty if the vote has been bound since before a restart.
         self.kernel
             .resources()
             .filter_map(|resource| self.voters_of(host, resource))

@@ -1,4 +1,5 @@
-//! What the parts of all resources mean together: nothing belongs to two of them, and no floating address is that of a host.
+//! Checks parts across all resources: no address, directory or unit belongs to two resources, and no floating address
+//! is a node's own address.
 
 use alloc::collections::BTreeMap;
 use alloc::string::{String, ToString as _};
@@ -29,7 +30,8 @@ pub(super) fn check(file: &Section, problems: &mut Problems) {
     }
 }
 
-/// What can be in one place at a time. A device may be mounted in several places of one host.
+/// The kind and identity of a part that only one resource may own. A device is not exclusive: it may be mounted in
+/// several directories of one host.
 fn thing(part: &Part) -> Option<(&'static str, String)> {
     match part {
         Part::Address { address, .. } => Some(("this address", address.to_string())),

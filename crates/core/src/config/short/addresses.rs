@@ -1,4 +1,5 @@
-//! Which address is whose, in a file that says for each node whom it calls. Decides it only where nothing else is possible.
+//! Infers each node's address in a file without `node` lines. An address is assigned only if there is no other
+//! possibility.
 
 use alloc::collections::BTreeMap;
 use alloc::string::String;
@@ -15,15 +16,15 @@ use super::Meaning;
 use super::draft::Line;
 use crate::types::Role;
 
-/// An address that nodes name, and who names it.
+/// An address, and the nodes that list it.
 struct Named {
     address: Address,
-    /// By node: as a remote, and in any way.
+    /// Indexed by node: whether it lists the address as a remote, and whether it lists it at all.
     as_remote: Vec<bool>,
     at_all: Vec<bool>,
 }
 
-/// The lines that all nodes would have; `None` when the addresses do not follow, or not all resources have the same nodes.
+/// The `node` and `witness` lines; `None` if the addresses cannot be inferred, or if resources have different nodes.
 pub(super) fn lines(file: &Section, wanted: &Meaning) -> Option<Vec<Line>> {
     let count = wanted.nodes.len();
     let has_all = |config: &Config| config.resources.iter().all(|resource| resource.nodes.len() == count);
@@ -43,16 +44,16 @@ pub(super) fn lines(file: &Section, wanted: &Meaning) -> Option<Vec<Line>> {
         Line { name, address, is_witness: !watches.contains(&false), watches }
     };
     let lines: Vec<Line> = owners.iter().enumerate().map(line).collect();
-    // Somebody has to run something.
+    // At least one node must be able to run resources.
     lines.iter().any(|line| !line.is_witness).then_some(lines)
 }
 
-/// The addresses of a node, a word each.
+/// The addresses of a node, separated by blanks.
 fn in_line(address: &Address) -> String {
     address.ways().map(|way| quote(&way.text)).collect::<Vec<_>>().join(" ")
 }
 
-/// Those that stand there already.
+/// The lines that the file already has.
 fn of_lines(file: &Section) -> Vec<Line> {
     let resources: Vec<&Section> = file.sections(Place::Resource).collect();
     let runs = |resource: &Section, name: &String| match resource.setting(Name::Nodes).map(|setting| &setting.value) {
@@ -88,10 +89,11 @@ fn named(wanted: &Meaning) -> Vec<Named> {
     places.into_values().collect()
 }
 
-/// The address of each node. Nobody calls itself, but many name all nodes as friends, and themselves with them.
+/// The address of each node. No node lists itself as a remote, but many files list all nodes as friends, including the
+/// node itself.
 fn owners(named: &[Named], wanted: &Meaning) -> Option<Vec<Address>> {
     let mut found: Vec<Option<&Named>> = wanted.nodes.iter().map(|_| None).collect();
-    // Who is known by name, or by where it listens, needs no guess.
+    // An address that matches a node's name or listen address needs no inference.
     for (owner, config) in found.iter_mut().zip(&wanted.nodes) {
         *owner = named.iter().find(|named| is_of(&named.address, config));
     }
@@ -112,7 +114,7 @@ fn owners(named: &[Named], wanted: &Meaning) -> Option<Vec<Address>> {
             return found.into_iter().map(|owned| owned.map(|owned| owned.address.clone())).collect();
         }
         for (node, one) in news {
-            // Two addresses that could be only this node's: one of them is some other host's.
+            // Two addresses fit only this node, so one of them belongs to some other host.
             let owner = found.get_mut(node)?;
             if owner.is_some() {
                 return None;
@@ -131,7 +133,8 @@ fn is_of(address: &Address, config: &Config) -> bool {
     }
 }
 
-/// Whether a node runs nothing of a resource: it is watchdog, or nobody calls it as a node that could be primary.
+/// Whether a node is a witness for a resource: it starts in that role, or it is nobody's remote and has the default
+/// role and priority.
 fn watches(wanted: &Meaning, resource: usize, node: usize, address: &Address) -> bool {
     let of = |config: &Config| config.resources.get(resource).cloned();
     let Some(own) = wanted.nodes.get(node).and_then(of) else { return true };

@@ -1,4 +1,5 @@
-//! What is written so far of a configuration in few words, and where each further setting is said once for as many as possible.
+//! The draft of a shortened configuration. Chooses for each setting the section where it covers the most nodes and
+//! resources.
 
 use alloc::borrow::ToOwned as _;
 use alloc::collections::BTreeMap;
@@ -20,13 +21,13 @@ use super::{Meaning, OF_DAEMON};
 use crate::config::secret::MASK;
 use crate::types::Role;
 
-/// What stands in a `node` or `witness` line.
+/// The contents of a `node` or `witness` line.
 #[derive(Debug)]
 pub(super) struct Line {
     pub(super) name: String,
     pub(super) address: String,
     pub(super) is_witness: bool,
-    /// In which resources it runs nothing.
+    /// Indexed by resource: whether the node is only a witness for it.
     pub(super) watches: Vec<bool>,
 }
 
@@ -39,11 +40,11 @@ struct Resource {
     name: String,
     parts: Vec<Part>,
     settings: Settings,
-    /// Of each node.
+    /// The settings of each node's `on` section.
     on: Vec<Settings>,
 }
 
-/// The text that grows.
+/// The shortened configuration written so far.
 #[derive(Debug)]
 pub(super) struct Draft {
     nodes: Vec<String>,
@@ -54,7 +55,7 @@ pub(super) struct Draft {
 }
 
 impl Draft {
-    /// The names of everything; `lines` is empty, or has all nodes.
+    /// Starts a draft with the nodes and resources. `lines` is either empty or has all nodes.
     pub(super) fn new(wanted: &Meaning, lines: Vec<Line>) -> Self {
         let nodes: Vec<String> = wanted.nodes.iter().map(|config| config.node.clone()).collect();
         let on = || nodes.iter().map(|_| Settings::default()).collect::<Vec<_>>();
@@ -84,7 +85,7 @@ impl Draft {
         !self.lines.is_empty()
     }
 
-    /// The secrets, outside of all resources where all have one.
+    /// Writes the keys, at the top level if every resource has one.
     pub(super) fn write_keys(&mut self, wanted: &Meaning) {
         let keys: Vec<Option<&Key>> = wanted.for_all.iter().map(|resource| resource.key.as_ref()).collect();
         let common = keys.first().copied().flatten().filter(|_| keys.iter().all(Option::is_some));
@@ -98,7 +99,7 @@ impl Draft {
         }
     }
 
-    /// What is of the whole daemon.
+    /// Writes the daemon-wide settings.
     pub(super) fn write_daemon(&mut self, wanted: &Meaning, found: &Meaning) {
         for name in OF_DAEMON {
             let of = |meaning: &Meaning| meaning.nodes.iter().map(|config| top_value(config, name)).collect::<Vec<_>>();
@@ -115,16 +116,16 @@ impl Draft {
         }
     }
 
-    /// One setting of all resources: where it comes out otherwise than is wanted.
+    /// Writes one setting for all resources, wherever the draft's value differs from the wanted one.
     pub(super) fn write_setting(&mut self, name: Name, wanted: &Meaning, found: &Meaning) {
         let Some(parameter) = PARAMETERS.iter().find(|parameter| parameter.name == name) else { return };
-        // With `node` lines these follow for each node.
+        // With `node` lines, these are derived for each node.
         let follows = self.has_lines() && matches!(name, Name::Friends | Name::RoleOnStart);
         let for_all =
             |meaning: &Meaning| meaning.for_all.iter().map(|resource| value(resource, name)).collect::<Vec<_>>();
         let (mut goals, mut bases) = (for_all(wanted), for_all(found));
         if !is_counted(parameter) {
-            // Nobody compares it: what most nodes have is said for all, unless one has nothing.
+            // Nodes do not compare this setting, so write the most common value for all, unless some node has no value.
             let common = |meaning: &Meaning, at| {
                 let values = meaning.values(at, name);
                 most_common(&values).flatten().filter(|_| values.iter().all(Option::is_some))
@@ -135,9 +136,9 @@ impl Draft {
         let for_all = match (follows, name) {
             (true, Name::RoleOnStart) => self.role_for_all(&goals, wanted, found),
             (true, _) => None,
-            // Those of the daemon stand there already.
+            // These were already written with the daemon-wide settings.
             (false, Name::Friends | Name::Notify) => None,
-            // A single resource says itself what it is.
+            // On a tie, `exec` and `weight` stay in the resource.
             _ if parameter.is_allowed(Place::Top) => {
                 cheapest(&goals, &bases, !matches!(name, Name::Exec | Name::Weight))
             }
@@ -157,14 +158,14 @@ impl Draft {
         self.write_on_nodes(parameter, &written, wanted, found);
     }
 
-    /// Where a node differs from what was written for all.
+    /// Writes a setting into the `on` section of each node whose value differs from the common one.
     fn write_on_nodes(&mut self, parameter: &Parameter, written: &[Option<String>], wanted: &Meaning, found: &Meaning) {
         let name = parameter.name;
         let is_old = !self.has_lines();
         let differs = |at: usize, written: &Option<String>| {
             let pairs = wanted.values(at, name).into_iter().zip(found.values(at, name));
             let differing = pairs.map(|(wanted, found)| {
-                // A witness stays one, whatever is said for all.
+                // A witness ignores a role that is set for all nodes.
                 let is_fixed = !is_old && name == Name::RoleOnStart && found.as_deref() == Some("watchdog");
                 let now = if is_fixed || written.is_none() { &found } else { written };
                 let is_needed = *now != wanted || (is_old && name == Name::Remote);
@@ -194,7 +195,7 @@ impl Draft {
         }
     }
 
-    /// The role that all nodes get which run something, if that is shorter than to say it for each.
+    /// The role to set for all non-witness nodes, if that is no longer than setting it for each.
     fn role_for_all(&self, goals: &[Option<String>], wanted: &Meaning, found: &Meaning) -> Option<String> {
         let role =
             goals.first().cloned().flatten().filter(|role| goals.iter().all(|goal| goal.as_ref() == Some(role)))?;
@@ -209,7 +210,7 @@ impl Draft {
         (with_it < as_it_is || (with_it == as_it_is && as_it_is > 0)).then_some(role)
     }
 
-    /// As it can be read; `masked`: as it can be shown.
+    /// The draft as configuration text. With `masked`, secrets are hidden.
     pub(super) fn text(&self, masked: bool) -> Zeroizing<String> {
         let mut parts: Vec<Zeroizing<String>> = Vec::new();
         let mut write = |text: String| parts.push(text.into());
@@ -237,7 +238,7 @@ impl Draft {
             }
             write("}\n".into());
         }
-        // All of its room at once: a secret leaves no copies behind by growing.
+        // Allocate the full capacity at once: reallocation would leave copies of secrets in memory.
         let mut text = Zeroizing::new(String::with_capacity(parts.iter().map(|part| part.len()).sum()));
         parts.iter().for_each(|part| text.push_str(part));
         text
@@ -250,7 +251,7 @@ impl Settings {
     }
 
     fn set_key(&mut self, key: &Key) {
-        // It came from a text, and is one.
+        // The secret came from a text, so it is valid UTF-8.
         let secret = Zeroizing::new(in_quotes(core::str::from_utf8(key.secret.as_bytes()).unwrap_or_default()));
         let (name, text) = if key.algorithm == DEFAULT_ALGORITHM {
             (Name::Secret, secret)
@@ -265,7 +266,7 @@ impl Settings {
         self.0.iter().any(|(set, _)| *set == name)
     }
 
-    /// In the order of the table.
+    /// The settings in the order of the parameter table.
     fn sorted(&self) -> impl Iterator<Item = (Name, &str)> {
         PARAMETERS.iter().filter_map(|parameter| {
             let (name, value) = self.0.iter().find(|(name, _)| *name == parameter.name)?;
@@ -274,7 +275,8 @@ impl Settings {
     }
 }
 
-/// Who may run a resource: in the order of preference, where the priorities are those that follow from one.
+/// The nodes that may run a resource: in order of preference if their priorities match those derived from that order,
+/// otherwise in line order.
 fn runners<'a>(lines: &'a [Line], wanted: &Meaning, resource: usize) -> Vec<&'a Line> {
     let runners: Vec<&Line> = lines.iter().filter(|line| line.watches.get(resource) == Some(&false)).collect();
     let priority = |line: &Line| wanted.on(&line.name, resource).map_or(DEFAULT_PRIORITY, |found| found.priority);
@@ -284,7 +286,7 @@ fn runners<'a>(lines: &'a [Line], wanted: &Meaning, resource: usize) -> Vec<&'a 
     if follows { preferred } else { runners }
 }
 
-/// Whether the first node, and no other, is primary at its start.
+/// Whether the first node, and no other, starts as primary.
 fn fails_back(lines: &[Line], wanted: &Meaning, resource: usize) -> bool {
     let is_primary =
         |line: &Line| wanted.on(&line.name, resource).is_some_and(|found| found.role_on_start == Role::Primary);
@@ -292,7 +294,7 @@ fn fails_back(lines: &[Line], wanted: &Meaning, resource: usize) -> bool {
     runners.iter().enumerate().all(|(rank, line)| is_primary(line) == (rank == 0)) && !runners.is_empty()
 }
 
-/// A value as it may be shown.
+/// A value for output, with its secret hidden if `masked`.
 fn shown(name: Name, value: &str, masked: bool) -> Zeroizing<String> {
     match (masked, name) {
         (true, Name::Secret) => in_quotes(MASK),
@@ -310,7 +312,7 @@ fn line(indent: &str, name: Name, value: &str) -> String {
     format!("{indent}{word} {value}\n")
 }
 
-/// `on NODE`, in one line if that is enough.
+/// Writes an `on NODE` section, on one line if it has a single setting.
 fn write_section(write: &mut impl FnMut(String), indent: &str, node: &str, settings: &Settings) {
     let node = quote(node);
     if settings.0.len() == 1 {
@@ -324,8 +326,8 @@ fn write_section(write: &mut impl FnMut(String), indent: &str, node: &str, setti
     write(format!("{indent}}}\n"));
 }
 
-/// What is to be said for all of several, so that the least is left to be said for each; `None`: nothing, because what they have without it (`found`)
-/// does. Where one has no value nothing can be said for all. `prefers_all`: say it for all if that is as short.
+/// The value to set for all entries so that the fewest settings are needed in total. `None` if keeping the current
+/// values (`found`) is shorter, or if some entry has no value. `prefers_all`: set the common value on a tie, too.
 fn cheapest(wanted: &[Option<String>], found: &[Option<String>], prefers_all: bool) -> Option<String> {
     let as_it_is = wanted.iter().zip(found).filter(|(wanted, found)| wanted != found).count();
     let common = most_common(wanted).flatten().filter(|_| wanted.iter().all(Option::is_some))?;
@@ -333,7 +335,7 @@ fn cheapest(wanted: &[Option<String>], found: &[Option<String>], prefers_all: bo
     (with_it < as_it_is || (prefers_all && with_it == as_it_is && as_it_is > 0)).then_some(common)
 }
 
-/// The first of those that are most frequent.
+/// The most frequent value; the first one on a tie.
 fn most_common(all: &[Option<String>]) -> Option<Option<String>> {
     let mut counts: BTreeMap<&Option<String>, usize> = BTreeMap::new();
     all.iter().for_each(|one| *counts.entry(one).or_default() += 1);

@@ -1,7 +1,7 @@
-//! Any configuration -> the shortest text that means the same on every node, with its secrets. Decides what need not be said.
+//! Rewrites a configuration as the shortest text that means the same on every node, including its secrets.
 //!
-//! It knows no defaults: it writes a draft, reads that as each node does, and adds what comes out otherwise than in the original. What was
-//! written is compared once more as a whole, so that nothing but the same meaning leaves it.
+//! This module knows no defaults. It writes a draft, loads it as each node would, and adds every setting that differs
+//! from the input. A final comparison of the whole result guarantees that the meaning is unchanged.
 
 mod addresses;
 mod draft;
@@ -21,40 +21,42 @@ use super::syntax::{Section, tree};
 use super::{Config, Files, NodeName, Resource, Shared, load_files};
 use draft::Draft;
 
-/// A configuration in few words.
+/// A shortened configuration.
 #[derive(Debug)]
 pub struct Short {
-    /// The text as it is to be used.
+    /// The text to install, with secrets.
     pub with_secrets: Zeroizing<String>,
-    /// The text as it may be shown.
+    /// The text to display, with secrets masked.
     pub masked: String,
-    /// Whether it has `node` lines. It has none where it does not follow from the file which address is whose, or where resources have other nodes.
+    /// Whether the text has `node` lines. It has none if the nodes' addresses cannot be inferred, or if resources have
+    /// different nodes.
     pub has_lines: bool,
 }
 
-/// Why there is no shorter text.
+/// Why a configuration could not be shortened.
 #[derive(Debug)]
 pub enum NotShort {
-    /// On this node the file has errors.
+    /// The file has errors on the named node.
     Faulty(String, Vec<Diagnostic>),
-    /// No text was found that means the same.
+    /// No equivalent text was found.
     Unlike,
 }
 
-/// What a text means on every node.
+/// A configuration as resolved on every node.
 struct Meaning {
     nodes: Vec<Config>,
-    /// Each resource as it is where no `on` section counts.
+    /// Each resource as resolved without `on` sections.
     for_all: Vec<Resource>,
 }
 
-/// Settings whose defaults depend on others, and then on these. All others are written before.
+/// Settings whose defaults depend on other settings, in two rounds: the second depends on the first. All other settings
+/// are written before them.
 const DEPENDENT: [&[Name]; 2] = [
     &[Name::RoleOnStart, Name::Priority, Name::Remote, Name::Friends, Name::Notify, Name::StopTimeout],
     &[Name::Lease, Name::Timeout, Name::FenceShared],
 ];
 
-/// Settings of the daemon.
+/// Daemon-wide settings.
 const OF_DAEMON: [Name; 10] = [
     Name::Control,
     Name::Listen,
@@ -68,10 +70,10 @@ const OF_DAEMON: [Name; 10] = [
     Name::Friends,
 ];
 
-/// Writes a configuration anew.
+/// Rewrites a configuration in its shortest form.
 ///
 /// # Errors
-/// It has errors on one of its nodes.
+/// If it has errors on one of its nodes, or no equivalent text is found.
 pub fn short(files: &Files) -> Result<Short, NotShort> {
     let file = tree(files);
     let names = names(&file);
@@ -92,7 +94,7 @@ pub fn short(files: &Files) -> Result<Short, NotShort> {
     Err(NotShort::Unlike)
 }
 
-/// Completes a draft; `None` when it cannot mean what is wanted.
+/// Completes a draft; `None` if the result is not equivalent to `wanted`.
 fn write(mut draft: Draft, wanted: &Meaning, names: &[NodeName]) -> Option<Short> {
     draft.write_keys(wanted);
     draft.write_daemon(wanted, &read(&draft, names));
@@ -122,12 +124,13 @@ fn read(draft: &Draft, names: &[NodeName]) -> Meaning {
     Meaning::of(&tree(&Files::new("", draft.text(false))), names)
 }
 
-/// Whether both mean the same here, and neither node would tell the other that its file is another one.
+/// Whether both configurations are equivalent on this node, and nodes using them would report no difference to each
+/// other.
 fn is_same(one: &Config, other: &Config) -> bool {
     let bare = |config: &Config| {
         let mut config = config.clone();
         config.resources.iter_mut().for_each(|resource| {
-            // What a file says for all is compared below; that others call this node somewhere is no setting of it.
+            // Shared settings are compared below. The inferred addresses are not settings of this node.
             (resource.shared, resource.called) = (Shared::default(), Vec::new());
             resource.others.clear();
         });
@@ -139,7 +142,7 @@ fn is_same(one: &Config, other: &Config) -> bool {
 
 impl Meaning {
     fn of(file: &Section, names: &[NodeName]) -> Self {
-        // Whoever wants to know what is wrong has asked before.
+        // Problems are ignored here; the caller checks for errors separately.
         let mut problems = Problems::new("", &[]);
         let nodes = names.iter().map(|name| resolve::resolve(file, name, &mut problems)).collect();
         let for_all = file.sections(Place::Resource).map(|section| resolve::for_all(file, section)).collect();
@@ -151,14 +154,14 @@ impl Meaning {
         self.nodes.iter().find(|config| config.node == node)?.resources.get(resource)
     }
 
-    /// What a setting of a resource is on each node.
+    /// The value of a resource's setting on each node.
     fn values(&self, resource: usize, name: Name) -> Vec<Option<String>> {
         let of = |config: &Config| dump::value(config.resources.get(resource)?, name);
         self.nodes.iter().map(of).collect()
     }
 }
 
-/// All nodes that the file speaks of in a resource or a line, in its order.
+/// All nodes named in `node` and `witness` lines, or else in resources, in file order.
 fn names(file: &Section) -> Vec<NodeName> {
     let lines = file.lines.iter().map(|line| line.name.as_str());
     let sections = file.sections(Place::Resource).flat_map(|resource| resource.sections(Place::ResourceNode));

@@ -1,4 +1,4 @@
-//! The lines that say what a resource is made of: their words, up to the end of the line.
+//! Parses the lines that declare the parts of a resource. A part extends to the end of its line.
 
 use alloc::borrow::Cow;
 use alloc::vec::Vec;
@@ -13,21 +13,21 @@ use super::super::problem::Problem;
 use super::super::program::{self, Part};
 use super::{Parser, Token};
 
-/// A part, and where it stands.
+/// A part with its source spans.
 #[derive(Debug)]
 pub(in super::super) struct PartLine {
     pub(in super::super) part: Part,
-    /// Of the keyword.
+    /// The span of the keyword.
     pub(in super::super) keyword: Range<usize>,
-    /// Of the first value.
+    /// The span of the first value.
     pub(in super::super) value: Range<usize>,
 }
 
-/// Words, and where each stands.
+/// Words and their spans.
 type Words = (Vec<Cow<'static, str>>, Vec<Range<usize>>);
 
 impl Parser<'_, '_> {
-    /// A part with all that stands on its line.
+    /// Parses a part with the rest of its line.
     pub(super) fn part(&mut self, parameter: &'static Parameter, keyword: &Token) {
         self.current().has_parts = true;
         let Some((words, spans)) = self.words_of_line(keyword) else {
@@ -59,7 +59,8 @@ impl Parser<'_, '_> {
         }
     }
 
-    /// A word with strange characters may be a password, whatever stands before it: unless the part takes none, or the word is a sign for a shell.
+    /// Masks a word with invalid characters, because it may be a password. Exceptions: the part takes no passwords, or
+    /// the word is a shell operator.
     fn hide_if_secret(&mut self, keyword: &Token, faulty: &Token) {
         let text = |span: Range<usize>| self.text.get(span).unwrap_or_default();
         let takes_none = matches!(text(keyword.span.clone()), "address" | "unit" | "exec");
@@ -73,8 +74,8 @@ impl Parser<'_, '_> {
         }
     }
 
-    /// The words up to the end of the line, and where they stand. What touches is one word: `ip="192.0.2.10"`. `None`: one of them is faulty, which was
-    /// told.
+    /// The words up to the end of the line, with their spans. Adjacent tokens form one word, as in `ip="192.0.2.10"`.
+    /// Returns `None` after reporting an invalid token.
     fn words_of_line(&mut self, keyword: &Token) -> Option<Words> {
         let (mut words, mut spans) = Words::default();
         let mut faults = 0;
@@ -85,7 +86,7 @@ impl Parser<'_, '_> {
                 return None;
             }
             let Some(text) = token.path(self.text) else {
-                // Each fault costs a look at the whole line, and the first few say enough.
+                // Each error requires a scan of the whole line, and the first few are enough.
                 faults += 1;
                 if faults <= MAX_SHOWN {
                     self.hide_if_secret(keyword, &token);

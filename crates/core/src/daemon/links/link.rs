@@ -1,4 +1,4 @@
-//! One link to another node: its sessions, what waits to be said, and what has not been answered.
+//! One outbound link to a peer: its sessions, its queued messages and its unanswered rounds.
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, VecDeque};
@@ -12,29 +12,30 @@ use crate::time::{Duration, Instant};
 use crate::wire::bundle::{self, Bundle, Item, MAX_AGAIN};
 use crate::wire::nv::List;
 
-/// Messages that may be unanswered. What is said meanwhile waits, so a node that is behind gets fewer and larger ones.
+/// Maximum number of unanswered messages. Further items are queued, so a slow peer gets fewer and larger messages.
 const WINDOW: usize = 16;
 
-/// A second link is opened when an answer has been waited for this part of a heartbeat: in time for the next renewal of the leases.
+/// A second link is opened when a reply is overdue by the heartbeat interval divided by this number. That is in time
+/// for the next lease renewal.
 const SECOND_PARTS: u32 = 2;
 
-/// But no sooner than this: a busy machine is late by as much.
+/// Minimum wait before opening a second link, because a busy host can be this late.
 const LEAST_WAIT: Duration = Duration::from_millis(50);
 
-/// The number of a session that only opens a link.
+/// The session number used by a handshake that only opens a link.
 pub(super) const NOBODY: u64 = 0;
 
-/// Whose session it is, and how it is called there.
+/// The worker that owns a session, and the session's ID there.
 pub(crate) type Owner = (WorkerId, SessionId);
 
-/// The last beat of this session is said again, for this tenure, which counts from then.
+/// A repeated heartbeat: the session number, the worker, and the time from which the resulting renewal counts.
 type Again = (u64, WorkerId, Instant);
 
-/// What resources expect of their link.
+/// The timing that resources require of their link.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Times {
     pub(crate) heartbeat: Duration,
-    /// How long the other daemon may take to answer.
+    /// How long the peer's daemon may take to reply.
     pub(crate) patience: Duration,
     /// How long a handshake may take.
     pub(crate) timeout: Duration,
@@ -55,32 +56,33 @@ pub(super) struct Link {
     pub(super) call: LinkCall,
     pub(super) times: Times,
     pub(super) state: State,
-    /// Who has welcomed it.
+    /// The name that the peer gave in its welcome.
     pub(super) node: Option<String>,
     pub(super) sessions: BTreeMap<u64, Session>,
     pub(super) items: VecDeque<(u64, Item)>,
     pub(super) again: Vec<Again>,
     pub(super) unanswered: VecDeque<(u64, Vec<Again>)>,
     pub(super) last_round: u64,
-    /// Since when an answer is waited for, and since when a second link.
+    /// Since when a reply has been awaited, and when the wait before opening a second link began.
     pub(super) silence: Option<(Instant, Instant)>,
-    /// It is being opened beside this one.
+    /// The second link that is being opened alongside this one.
     pub(super) second: Option<LinkId>,
-    /// Those that have come to nothing in this silence.
+    /// The number of second links that have failed during the current silence.
     pub(super) seconds: usize,
-    /// Sessions wait for it that the other node turns away, each in a handshake of its own.
+    /// Whether the peer has rejected a session waiting for this link. Each rejection takes a handshake of its own.
     pub(super) has_unwelcome: bool,
-    /// The last of those was urgent, so the oldest is next: urgent ones that come again and again would leave it no turn.
+    /// Whether the oldest session goes next because the last rejected one was urgent. Otherwise recurring urgent
+    /// sessions could starve it.
     pub(super) goes_by_age: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum State {
     Wanted,
-    /// With the hello of this session.
+    /// The handshake is in progress, using the hello of this session.
     Opening(u64),
     Shared,
-    /// The other node knows no bundles: it is one session.
+    /// The peer does not support bundles, so the link carries a single session.
     Plain,
 }
 
@@ -89,7 +91,7 @@ pub(super) struct Session {
     pub(super) owner: Owner,
     pub(super) hello: Vec<u8>,
     pub(super) is_up: bool,
-    /// A lease runs out while it waits.
+    /// Whether a lease is running out while this session waits.
     pub(super) is_urgent: bool,
 }
 
@@ -115,7 +117,7 @@ impl Link {
         }
     }
 
-    /// A new one to the same node.
+    /// Returns a new, unopened link to the same peer.
     pub(super) fn another(&self) -> Self {
         Self::new(self.call.clone(), self.times)
     }
@@ -124,7 +126,8 @@ impl Link {
         (&self.call.address, &self.call.key) == (&other.call.address, &other.call.key)
     }
 
-    /// Whether a session may wait for its handshake. An urgent one does not wait for one that will be refused: that may take a whole timeout.
+    /// Whether a session may wait for this link's handshake. An urgent session does not wait for one that is likely to
+    /// be refused, which may take a full timeout.
     pub(super) fn is_fresh_for(&self, session: &Session) -> bool {
         let is_as_urgent = |first| self.sessions.get(&first).is_some_and(|first| first.is_urgent);
         match self.state {
@@ -134,7 +137,8 @@ impl Link {
         }
     }
 
-    /// It does the work of that one, too.
+    /// Merges the timing and takes over the connection parameters of `other`, so that this link can serve its sessions
+    /// too.
     pub(super) fn suit(&mut self, other: &Self) {
         self.times = self.times.with(other.times);
         self.call.clone_from(&other.call);
@@ -154,7 +158,7 @@ impl Link {
         }
     }
 
-    /// It is up. Gives the sessions that have waited for that.
+    /// Marks the link as up, and returns the other sessions that were waiting for it.
     pub(super) fn begin(&mut self, first: u64, is_shared: bool) -> Vec<Session> {
         self.state = if is_shared { State::Shared } else { State::Plain };
         let mut others = core::mem::take(&mut self.sessions);
@@ -170,7 +174,8 @@ impl Link {
         Action::OpenLink(id, Box::new(LinkCall { hello, timeout, ..self.call.clone() }))
     }
 
-    /// Opens it, or says what waits. The last words of a link without sessions wait for no answer.
+    /// Opens the link or sends its queued messages. A link without sessions sends its final messages without waiting
+    /// for replies.
     pub(super) fn send(&mut self, now: Instant, id: LinkId, out: &mut Vec<Action>) {
         if self.state == State::Wanted
             && let Some((number, session)) =
@@ -183,7 +188,7 @@ impl Link {
             && let Some((_, Item::Say(message))) = self.items.pop_front()
         {
             let message = List::decode(&message).unwrap_or_default();
-            // Only beats are answered.
+            // Only heartbeats get a reply.
             self.silence = self.silence.or(message.u64("seq").map(|_| (now, now)));
             out.push(Action::SayOnLink(id, message));
         }
@@ -200,7 +205,7 @@ impl Link {
         }
     }
 
-    /// The other node has spoken; what was repeated in the round that it answers.
+    /// Handles a reply, and returns the heartbeats that were repeated in the round that it answers.
     pub(super) fn on_answer(&mut self, now: Instant, round: u64) -> Vec<Again> {
         let is_next = self.unanswered.front().is_some_and(|(next, _)| *next == round);
         let answered = is_next.then(|| self.unanswered.pop_front()).flatten();
@@ -211,17 +216,18 @@ impl Link {
         answered.map_or_else(Vec::new, |(_, again)| again)
     }
 
-    /// When it is lost, unless it answers.
+    /// Returns when the link counts as lost unless a reply arrives.
     pub(super) fn lost_at(&self) -> Option<Instant> {
         Some(self.silence?.0 + self.times.patience)
     }
 
-    /// When a second one is opened, unless it answers.
+    /// Returns when a second link is opened unless a reply arrives.
     pub(super) fn second_at(&self) -> Option<Instant> {
         Some(self.silence.filter(|_| self.second.is_none())?.1 + (self.times.heartbeat / SECOND_PARTS).max(LEAST_WAIT))
     }
 
-    /// Each attempt is in the name of another resource, as the other node may turn one away. The first is as quick as the quickest resource.
+    /// Opens a second link. Each attempt uses the hello of a different resource, because the peer may reject one of
+    /// them. The first attempt uses the shortest timeout of all resources.
     pub(super) fn open_second(&mut self, id: LinkId, out: &mut Vec<Action>) {
         self.second = Some(id);
         let attempt = u32::try_from(self.seconds + 1).unwrap_or(u32::MAX);
@@ -230,7 +236,8 @@ impl Link {
         out.extend(session.map(|session| self.open(id, NOBODY, session, timeout)));
     }
 
-    /// `is_answer`: the node is there, so the next resource asks at once.
+    /// Records that the second link has failed. If `is_answer` is set, the peer is reachable, so the next resource is
+    /// tried at once.
     pub(super) fn lose_second(&mut self, now: Instant, is_answer: bool) {
         (self.second, self.seconds) = (None, self.seconds + 1);
         if !is_answer || self.seconds >= self.sessions.len() {

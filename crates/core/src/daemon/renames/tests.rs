@@ -1,4 +1,4 @@
-//! A reload gives a resource another name.
+//! Tests for reloads that rename a resource.
 
 use alloc::string::ToString;
 

@@ -1,4 +1,4 @@
-//! The daemon of the primary goes, and the next one finds its guardians.
+//! Tests in which the primary's daemon exits and the next daemon adopts its workers.
 
 use alloc::vec;
 
@@ -49,7 +49,7 @@ fn all_daemons_may_go_at_once() {
 
 #[test]
 fn a_start_that_runs_goes_on_and_is_not_called_again() {
-    // It ends under the next daemon, or while there is none.
+    // `start` finishes either under the next daemon or while there is no daemon.
     for takes in [s(10), ms(50)] {
         let mut net = Net::calm(&["r"]);
         net.nodes[A].host.slow = Some((Hook::Start, takes));
@@ -193,7 +193,7 @@ fn what_was_left_and_has_left_the_file_is_not_stopped_with_the_reboot_of_another
     assert_eq!(old.settings().on_stop_failure.as_str(), "log");
 }
 
-/// That of the lease which `a` holds.
+/// Returns the epoch of the lease that `a` holds.
 fn epoch(net: &Net, name: &str) -> Option<u64> {
     let detail = net.detail(A, name);
     detail.lease_left.map(|_| detail.epoch)

@@ -1,4 +1,4 @@
-//! Who may ask for what.
+//! Tests for the authorization of clients.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! A calm resource: what is repeated for it, and what ends that.
+//! Tests for steady resources: what is repeated for them, and what ends the steady state.
 
 use alloc::vec;
 use alloc::vec::Vec;
@@ -25,14 +25,14 @@ fn said(net: &Net, at: usize) -> Vec<Bundle> {
     net.nodes[at].log.iter().filter_map(bundle).collect()
 }
 
-/// Whether a node only repeats itself for the next three heartbeats.
+/// Whether a node only repeats its messages during the next three heartbeats.
 fn is_calm(net: &mut Net, at: usize) -> bool {
     net.forget();
     net.wait(s(3));
     net.nodes[at].host.hooks.is_empty() && said(net, at).iter().all(|bundle| bundle.items.is_empty())
 }
 
-/// The daemon of `a` has just called `status`, which takes so long.
+/// Returns a cluster in which the daemon of `a` has just started a `status` run that lasts for `takes`.
 fn checking(takes: Duration) -> Net {
     let mut net = Net::calm(&["r"]);
     net.nodes[A].host.slow = Some((Hook::Status, takes));

@@ -1,4 +1,4 @@
-//! Anything, in any order, at any time: what must hold for the main daemon then.
+//! Property test: the main daemon must keep its invariants for any inputs, in any order and at any time.
 
 extern crate std;
 
@@ -45,7 +45,7 @@ enum Step {
 #[derive(Clone, Debug)]
 enum Asked {
     Handshake(usize, i32),
-    /// With one of the tokens that were given, or a guessed one.
+    /// The second handshake step, with an issued token or a guessed one.
     Token(usize, Option<usize>),
     Complaint(usize),
     Status(Vec<usize>),
@@ -54,7 +54,7 @@ enum Asked {
 }
 
 const RESOURCES: [&str; 4] = ["r", "q", "all", "nosuch"];
-/// Two remotes, a friend, a stranger; the last one is the control socket.
+/// The number of clients: two remotes, a friend, an unknown address and, last, the control socket.
 const CALLERS: usize = 5;
 const CONFIGS: [&str; 4] = [
     "max_hooks 1 friends 10.0.0.9 resource r { exec /r role_on_start secondary on a { remote 10.0.0.2 10.0.0.3 } }\n\
@@ -64,7 +64,7 @@ const CONFIGS: [&str; 4] = [
     "resource q { exec /q on a { remote 10.0.0.2 } } resource r { exec /r attempts 1 on a { remote 10.0.0.2 } }",
 ];
 
-/// Read once: it would take most of the time.
+/// Returns a test configuration. They are parsed only once, because parsing would take most of the test's time.
 fn config(at: usize) -> Config {
     static ALL: OnceLock<Vec<Config>> = OnceLock::new();
     ALL.get_or_init(|| CONFIGS.map(config_of).into())[at].clone()
@@ -125,19 +125,19 @@ fn deed(what: usize) -> Deed {
     }
 }
 
-/// A daemon, and what is known of what it has done.
+/// A daemon, and a model of what it has done so far.
 struct Fuzz {
     daemon: Daemon,
     now: Instant,
     next_conn: u64,
-    /// Connections that it has not closed: who made them.
+    /// The connections that the daemon has not closed, with their clients.
     open: BTreeMap<ConnId, Caller>,
-    /// Tokens that were given, by the connection on which they were.
+    /// The issued tokens, by the connection on which they were sent.
     tokens: BTreeMap<ConnId, [u8; 16]>,
-    /// The token with which the newest caller came.
+    /// The token that the latest client presented.
     shown: Option<(ConnId, [u8; 16])>,
     links: Vec<SessionId>,
-    /// Workers that have not ended, with their resource and role.
+    /// The workers that have not exited, with their resource and role.
     workers: BTreeMap<WorkerId, (String, Role)>,
     all_workers: Vec<WorkerId>,
     exited: bool,
@@ -308,7 +308,8 @@ impl Fuzz {
         assert!(self.daemon.pids.keys().all(|id| known.contains(id)));
     }
 
-    /// Both connections come from the same address, and the second one with the token that was given on the first.
+    /// Checks that both connections come from the same address, and that the second presents the token issued on the
+    /// first.
     fn check_hand_over(&mut self, worker: WorkerId, asks: ConnId, answers: ConnId) {
         let (first, second) = (self.open.remove(&asks).unwrap(), self.open.remove(&answers).unwrap());
         let token = self.tokens.remove(&asks);
@@ -317,7 +318,7 @@ impl Fuzz {
         assert_eq!(self.workers[&worker].1, Role::Secondary);
     }
 
-    /// Told to stop, it exits as soon as its workers have ended.
+    /// Stops the daemon, and checks that it exits as soon as its workers have exited.
     fn finish(&mut self) {
         self.stopping = true;
         if !self.exited {
@@ -328,7 +329,7 @@ impl Fuzz {
             steps += 1;
             assert!(steps < 100, "it does not come to its end");
             let Some(id) = self.workers.keys().next().copied() else {
-                // A worker that died is followed by another one after a pause.
+                // A worker that died is replaced after a delay.
                 self.now = self.daemon.next_deadline().expect("nothing runs, and nothing ever will");
                 self.give(Input::Timer);
                 continue;

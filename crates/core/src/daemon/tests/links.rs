@@ -1,4 +1,4 @@
-//! One link between two nodes for all resources.
+//! Tests for the link that all resources of two nodes share.
 
 use alloc::collections::VecDeque;
 use alloc::string::ToString;
@@ -33,7 +33,7 @@ fn opened(net: &Net, at: usize) -> usize {
     net.count(at, |action| matches!(action, Action::OpenLink(..)))
 }
 
-/// What `b` answers to a message over the link from this node.
+/// Returns the reply of `b` to a bundle sent over the link from node `from`.
 fn answer(net: &mut Net, from: usize, again: Vec<u64>, items: Vec<(u64, Item)>) -> Bundle {
     let (_, conn) = net.links(from, B)[0];
     net.give(B, Input::Said(conn, Bundle { round: 4711, voted: vec![], again, items }.encode()));
@@ -124,7 +124,7 @@ fn an_old_node_gets_a_plain_connection_for_each_resource() {
 
 #[test]
 fn a_silent_link_is_replaced_without_a_lost_lease_or_a_disconnect_hook() {
-    // Before the resources are calm, and then.
+    // Test both before and after the resources become steady.
     for after in [ms(1_300), s(15), ms(15_700)] {
         let file = file(&THREE);
         let mut net = Net::of([&file, &file, &file]);

@@ -1,4 +1,4 @@
-//! Many resources get the same news in the same moment: their leases come first, and their scripts in turn.
+//! Tests in which many resources are affected at the same moment. Lease renewals come first, and hooks are throttled.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -14,7 +14,7 @@ use crate::wire::request::Request;
 
 const MANY: usize = 100;
 
-/// All are calm; and their file.
+/// Returns a cluster with many steady resources, and its configuration text.
 fn many() -> (Net, String) {
     calm(MANY)
 }
@@ -28,7 +28,7 @@ fn calm(count: usize) -> (Net, String) {
     (net, file(&names))
 }
 
-/// The most that a count grows by in a tenth of a second, during ten seconds.
+/// Runs for ten seconds and returns the largest increase of `count` within a tenth of a second.
 fn steepest(net: &mut Net, count: impl Fn(&Net) -> usize) -> usize {
     let mut last = 0;
     (0..100)

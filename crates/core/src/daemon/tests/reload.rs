@@ -1,4 +1,4 @@
-//! The configuration is read again.
+//! Tests for reloading the configuration.
 
 use super::*;
 use crate::hooks::Hook;

@@ -1,4 +1,4 @@
-//! Roles that are asked for.
+//! Tests for set role requests.
 
 use super::*;
 

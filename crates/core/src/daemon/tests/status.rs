@@ -1,4 +1,4 @@
-//! What is answered to `status`.
+//! Tests for the replies to `status`.
 
 use super::*;
 use crate::hooks::Hook;
@@ -90,7 +90,7 @@ fn unheard(settings: &str) -> DaemonBench {
     DaemonBench::new(settings).without("b c").in_role(Role::Primary)
 }
 
-/// Whether a call lets the resource run for longer.
+/// Returns whether a request extends the permit of the resource, and the request's connection.
 fn is_contact(bench: &mut DaemonBench, call: impl FnOnce(&mut DaemonBench) -> ConnId) -> (bool, ConnId) {
     bench.wait(ms(250));
     let (before, conn) = (bench.permit(), call(bench));

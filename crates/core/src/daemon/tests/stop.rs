@@ -1,4 +1,4 @@
-//! The end of the daemon.
+//! Tests for the shutdown of the daemon.
 
 use super::*;
 use crate::hooks::Hook;

@@ -1,5 +1,6 @@
-//! Many resources that are to be started at once: whose turn it is, when it ends, and who does not wait. Node `a` with the nodes `b` and `c`,
-//! heartbeat 1 s, start_timeout 60 s. A `start` ends when the test says so, and nobody stands for a silence of less than 100 s.
+//! Tests for start slots: which resource gets one, when it is freed, and which resources do not wait. The local node is
+//! `a`, with the peers `b` and `c`; heartbeat 1 s, `start_timeout` 60 s. A `start` finishes only when the test says so,
+//! and no node campaigns before 100 s of silence.
 
 use super::*;
 use crate::hooks::Hook;
@@ -9,7 +10,7 @@ use crate::types::State;
 use crate::wire::peer::{Heard, Said};
 use alloc::format;
 
-/// Resources `r0`, `r1` and so on, each with its settings.
+/// Builds a configuration with the resources `r0`, `r1` and so on, each with its settings.
 fn text(max_hooks: u32, settings: &[&str]) -> String {
     let sections = "on a { remote 10.0.0.2 10.0.0.3 } on b { remote none } on c { remote none }";
     let each = |(at, inside): (usize, &&str)| format!("resource r{at} {{ exec /r {inside} {sections} }}\n");
@@ -30,7 +31,7 @@ fn of_file(text: &str) -> DaemonBench {
     bench
 }
 
-/// So many secondaries.
+/// Creates a node with `count` secondary resources.
 fn secondaries(max_hooks: u32, count: usize) -> DaemonBench {
     let mut bench = node(max_hooks, &vec!["role_on_start secondary"; count]);
     bench.take();
@@ -45,7 +46,7 @@ fn worker(bench: &DaemonBench, name: &str) -> WorkerId {
     of(bench, name).worker().expect("a worker runs")
 }
 
-/// Those that have asked for votes since the last look, in that order.
+/// Returns the resources that have requested votes since the last check, in order.
 fn standing(bench: &mut DaemonBench) -> String {
     let asked = bench.others.sent.iter().filter(|sent| sent.to == "b" && sent.asks_for_vote().is_some());
     let mut names: Vec<String> = asked.map(|sent| sent.resource.clone()).collect();
@@ -54,21 +55,21 @@ fn standing(bench: &mut DaemonBench) -> String {
     names.join(" ")
 }
 
-/// The watchdog connects for a resource.
+/// Connects the witness for a resource.
 fn connect(bench: &mut DaemonBench, name: &str) -> ConnId {
     let mut hello = DaemonBench::hello_of("c", Role::Watchdog, 100);
     hello.resource = name.to_string();
     bench.hello("c", hello)
 }
 
-/// The watchdog says that the lease was given back.
+/// Makes the witness report that the lease was released.
 fn released(bench: &mut DaemonBench, name: &str) {
     let conn = connect(bench, name);
     bench.said(conn, &Said::Complaint { released: true });
     bench.give(Input::Gone { conn, why: None });
 }
 
-/// The lease is won, and the primary's worker begins to start the resource.
+/// Checks that the lease was won, and lets the primary's worker begin to start the resource.
 fn wins(bench: &mut DaemonBench, name: &str) {
     assert_eq!(of(bench, name).role(), Role::Primary);
     bench.ends(worker(bench, name));
@@ -221,13 +222,13 @@ fn who_is_to_be_primary_is_a_secondary_that_stops_what_runs_until_its_turn_comes
     bench.hook_ends("r2");
     assert_eq!(roles(&bench), ["primary", "secondary", "primary"]);
     assert_eq!(of(&bench, "r0").settings().role_on_start, Role::Primary);
-    // The operator has thought better of it.
+    // The operator cancels the pending promotion.
     role(&mut bench, Role::Secondary, "r1", false);
     let id = worker(&bench, "r0");
     bench.ends(id);
     bench.hook_ends("r0");
     assert_eq!(roles(&bench), ["primary", "secondary", "primary"]);
-    // And again of another one, who waits for nothing.
+    // The operator promotes the resource again, and now it does not have to wait.
     role(&mut bench, Role::Primary, "r1", false);
     assert_eq!(roles(&bench), ["primary"; 3]);
 }
@@ -235,12 +236,12 @@ fn who_is_to_be_primary_is_a_secondary_that_stops_what_runs_until_its_turn_comes
 #[test]
 fn who_cannot_get_the_lease_comes_after_those_that_can() {
     let settings = ["role_on_start secondary weight 9", "role_on_start secondary", "role_on_start secondary"];
-    // The first one reaches nobody.
+    // The first resource cannot reach any peer.
     let file = text(1, &settings).replacen("10.0.0.2 10.0.0.3", "10.0.0.2:1 10.0.0.3:1", 1);
     let mut bench = of_file(&file.replace("complaint_count 100", ""));
     ["r0", "r1", "r2"].iter().for_each(|name| released(&mut bench, name));
     assert_eq!((of(&bench, "r0").waits_for_turn(), &*standing(&mut bench)), (false, ""));
-    // Votes may be bound for (3 s + 1 s) x 1.01, and four heartbeats.
+    // The slot is held as long as votes may be bound, (3 s + 1 s) x 1.01, plus four heartbeats.
     bench.wait(ms(8_000));
     assert_eq!((of(&bench, "r0").waits_for_turn(), &*standing(&mut bench)), (false, ""));
     bench.wait(ms(100));
@@ -319,7 +320,7 @@ fn among_originals_takeovers_wait_as_well() {
 #[test]
 fn what_waits_for_its_turn_elsewhere_is_left_there_while_the_turns_go_on() {
     let mut bench = secondaries(16, 3);
-    // The lease is free, and another node has begun to start r0 and has the others wait.
+    // The lease is free, but another node has all three resources in its start queue.
     bench.on("b", |b| b.awaits = vec!["r0", "r1", "r2"]);
     let counts = of(&bench, "r2").settings().complaint_interval;
     for name in ["r0", "r1"] {
@@ -329,7 +330,7 @@ fn what_waits_for_its_turn_elsewhere_is_left_there_while_the_turns_go_on() {
     }
     bench.wait(counts - ms(1));
     assert!(!standing(&mut bench).contains("r2"));
-    // Nothing has been begun there for too long.
+    // The other node's queue has made no progress for too long.
     bench.wait(ms(1));
     assert!(standing(&mut bench).contains("r2"));
 }

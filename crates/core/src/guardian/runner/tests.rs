@@ -1,4 +1,4 @@
-//! The runner alone, under orders that make no sense and with a script that does what it likes.
+//! Tests of the runner alone, with arbitrary commands and a script that behaves arbitrarily.
 
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
@@ -35,7 +35,7 @@ struct Bench {
     now: Instant,
     until: Instant,
     running: Option<Call>,
-    /// When it was said first that the resource has ended, or could not be.
+    /// When the runner first reported that the resource has stopped, or could not be stopped.
     told: Option<Instant>,
 }
 
@@ -91,7 +91,7 @@ impl Bench {
         self.now = end;
     }
 
-    /// Processes ignore TERM, and die of KILL.
+    /// Carries out the runner's steps. The simulated processes ignore TERM and exit on KILL.
     fn act(&mut self) {
         let mut killed = Vec::new();
         for deed in self.runner.take_steps() {

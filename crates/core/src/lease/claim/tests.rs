@@ -1,4 +1,5 @@
-//! The claim of node `a` among three voters on a virtual clock: lease 3 s, stop budget 1 s.
+//! Tests of the claim of node `a` among three voters, on a virtual clock. The lease time is 3 s and the stop budget 1
+//! s.
 
 use super::*;
 use crate::testing::{ms, s};
@@ -34,7 +35,7 @@ fn bound(left: Duration) -> Refusal {
     Refusal::Bound { holder: "b".into(), left }
 }
 
-/// A claim that won at the beginning with the votes of `a` and `b`.
+/// A claim that won at time zero with the votes of `a` and `b`.
 fn holder() -> Claim {
     let mut claim = claim();
     let ask = stand(&mut claim, at(0));
@@ -47,13 +48,13 @@ fn holder() -> Claim {
 fn a_holder_says_whether_a_majority_of_the_voters_carries_its_lease() {
     let mut claim = holder();
     assert_eq!(claim.renew(at(1000)).unwrap().carried, Some(true));
-    // Of four these two are no majority.
+    // These two votes are not a quorum of four.
     claim.reconfigure(nodes("a b c d"), TERMS);
     let ask = claim.renew(at(2000)).unwrap();
     assert_eq!(ask.carried, Some(false));
     ["a", "b", "d"].iter().for_each(|node| _ = claim.on_verdict(at(2001), node, &granted(&ask)));
     assert_eq!(claim.renew(at(3000)).unwrap().carried, Some(true));
-    // The vote of a node that is off is stood for, and free when that is back.
+    // An assumed vote does not count here, because it is free when its node returns.
     let mut claim = Claim::new("a", nodes("a b"), TERMS);
     claim.stand_in_for("b".into());
     let ask = stand(&mut claim, at(0));
@@ -76,7 +77,7 @@ fn the_lease_runs_from_before_the_question_however_late_the_answer() {
 #[test]
 fn a_majority_is_of_all_configured_voters() {
     let mut claim = Claim::new("a", nodes("a b c d"), TERMS);
-    // Two of four were in reach and both agree.
+    // Only two of the four voters are reachable, and both grant their votes.
     let ask = claim.stand(at(0), ["a", "b"].map(String::from));
     claim.on_verdict(at(1), "a", &granted(&ask));
     assert_eq!(claim.on_verdict(at(1), "b", &granted(&ask)), Outcome::Lost(None));
@@ -190,7 +191,7 @@ fn a_stale_refusal_makes_the_holder_ask_for_a_higher_epoch() {
     assert_eq!((claim.epoch(), claim.until()), (Some(6), Some(at(5000))));
     let next = claim.renew(at(3000)).unwrap();
     assert_eq!((next.kind, next.epoch), (Kind::Renew, 6));
-    // What was said of the old epoch is of no interest now.
+    // A late refusal for the old epoch is ignored.
     claim.on_verdict(at(3001), "b", &refused(&ask, 6, Refusal::Stale));
     assert_eq!(claim.renew(at(3002)).unwrap().kind, Kind::Renew);
 }
@@ -203,7 +204,7 @@ fn votes_for_a_higher_epoch_do_not_carry_the_present_one() {
     let raise = claim.renew(at(1000)).unwrap();
     assert_eq!((raise.kind, raise.epoch, raise.hold), (Kind::Vote, 2, ms(3100)));
     claim.on_verdict(at(1001), "c", &granted(&raise));
-    // `c` is bound for the short stop budget, this node still counts on the long one.
+    // `c` is bound only for the short stop budget, while this node still relies on the long one.
     assert_eq!((claim.epoch(), claim.terms(), claim.until()), (Some(1), TERMS, Some(at(3000))));
 }
 
@@ -224,7 +225,7 @@ fn new_terms_are_in_force_with_a_new_epoch_and_not_before() {
     let raise = claim.renew(at(1000)).unwrap();
     claim.on_verdict(at(1001), "a", &granted(&raise));
     claim.on_verdict(at(1002), "b", &granted(&raise));
-    // The old lease ran until 3 s, but was promised for a stop budget of one second.
+    // The old lease ran until 3 s, but it was promised with a stop budget of only one second.
     assert_eq!((claim.epoch(), claim.terms(), claim.until()), (Some(2), terms, Some(at(2000))));
 }
 
@@ -275,7 +276,7 @@ fn a_lost_round_says_when_there_may_be_hope() {
     assert_eq!(claim.on_verdict(at(100), "a", &granted(&ask)), Outcome::Open);
     assert_eq!(claim.on_verdict(at(100), "b", &refused(&ask, 1, bound(s(3)))), Outcome::Open);
     let outcome = claim.on_verdict(at(600), "c", &refused(&ask, 1, bound(s(2))));
-    // One vote is missing: the first to be free, two seconds after its refusal.
+    // One vote is missing, so retry when the first one is free: two seconds after its refusal.
     assert_eq!(outcome, Outcome::Lost(Some(s(2))));
     assert_eq!(claim.hope(at(1600), 0), Some(s(1)));
 }
@@ -350,7 +351,7 @@ fn a_forced_lease_has_no_end_until_a_majority_has_agreed_to_an_epoch() {
     let forced = 3 + FORCED_EPOCHS;
     assert_eq!(claim.epoch(), Some(forced));
     assert!(claim.holds(at(1_000_000_000)));
-    // Somebody else may have won the epoch that it took by itself.
+    // Another node may have won the epoch that this node took without votes.
     let ask = claim.renew(at(1000)).unwrap();
     assert_eq!((ask.kind, ask.epoch), (Kind::Vote, forced + 1));
     claim.on_verdict(at(1001), "a", &granted(&ask));
@@ -395,7 +396,7 @@ fn rounds_are_forgotten_when_all_have_voted_in_a_later_one() {
     assert_eq!((claim.rounds.len(), claim.until()), (1, Some(at(7000))));
 }
 
-/// The same, with both votes kept since.
+/// A holder whose two votes have since been pinned.
 fn kept_holder() -> Claim {
     let mut claim = holder();
     claim.keep(true, None);
@@ -421,7 +422,7 @@ fn without_a_majority_that_keeps_the_lease_ends_as_ever() {
     claim.keep(true, None);
     let ask = claim.renew(at(1000)).unwrap();
     claim.on_verdict(at(1001), "a", &granted(&ask));
-    // A voter of before there were pauses.
+    // A voter of an older version, which does not support pins.
     claim.on_verdict(at(1002), "b", &Verdict { kept: false, ..granted(&ask) });
     assert_eq!((claim.kept(), claim.until()), (1, Some(at(4000))));
 }
@@ -445,7 +446,7 @@ fn a_shorter_hold_that_is_asked_for_at_the_end_of_a_pause_carries_a_shorter_leas
     claim.keep(false, None);
     let ask = claim.renew(at(100_000)).unwrap();
     assert_eq!((ask.kind, ask.hold), (Kind::Vote, ms(1500)));
-    // By the terms in force `stop` may take 1 s, and the votes bind for 1.5 s.
+    // Under the terms in effect `stop` may take 1 s, but the votes stay bound for only 1.5 s.
     assert_eq!(claim.until(), Some(at(100_500)));
 }
 

@@ -1,4 +1,4 @@
-//! The voter of three on a virtual clock: each rule of the lease that it carries.
+//! Tests of each lease rule that the voter enforces, with three voters and a virtual clock.
 
 use super::*;
 use crate::testing::{ms, s};
@@ -50,7 +50,7 @@ fn record(holder: &str, epoch: u64, hold: Duration) -> Record {
     Record { holder: holder.into(), epoch, hold, voters: abc(), kept: false, kept_for: None }
 }
 
-/// A question, and its record on disk at once.
+/// Sends a request to the voter, and confirms at once that its record is on disk.
 fn asks(voter: &mut Voter, now: Instant, ask: &Ask) -> Result<Option<Record>, Refusal> {
     let step = voter.on_ask(now, &with(ask.clone(), &abc()));
     assert_eq!(step.verdict.round, ask.round);
@@ -99,7 +99,7 @@ fn while_it_is_bound_nobody_else_gets_the_vote_whatever_the_epoch() {
 fn an_epoch_that_is_not_above_the_highest_seen_is_refused_and_the_highest_told() {
     let mut voter = voter();
     asks(&mut voter, at(0), &vote("a", 5, s(4))).unwrap();
-    // Free again, but not for an old epoch, nor for the same one once more.
+    // The vote is free again, but not for an old epoch or for the same one.
     for epoch in [1, 4, 5] {
         assert_eq!(asks(&mut voter, at(5000), &vote("b", epoch, s(4))), Err(Refusal::Stale));
         assert_eq!(asks(&mut voter, at(5000), &vote("a", epoch, s(4))), Err(Refusal::Stale));
@@ -131,7 +131,7 @@ fn the_hold_of_an_epoch_never_grows() {
     asks(&mut voter, at(0), &vote("a", 1, s(4))).unwrap();
     assert_eq!(asks(&mut voter, at(1000), &renewal("a", 1, s(9))), Ok(None));
     assert_eq!(bound(&voter, at(1000)), Some(("a", 1, ms(4040))));
-    // Shorter, and then as it was: that would be growth, too.
+    // Returning to the original hold after a shorter one would be growth too.
     asks(&mut voter, at(4000), &renewal("a", 1, s(2))).unwrap();
     asks(&mut voter, at(5000), &renewal("a", 1, s(4))).unwrap();
     assert_eq!(bound(&voter, at(5000)), Some(("a", 1, ms(2020))));
@@ -191,12 +191,13 @@ fn nobody_but_the_holder_releases_and_an_old_release_frees_no_new_lease() {
 fn the_word_of_somebody_else_frees_the_vote_for_the_epoch_that_it_names_alone() {
     let mut voter = voter();
     asks(&mut voter, at(0), &vote("a", 2, s(4))).unwrap();
-    // That of a lease of long ago, when a majority has lost its records since; of an earlier one; of another node.
+    // Forwarded releases of an old lease from before a quorum lost its records, of an earlier lease, and of another
+    // node.
     for (node, epoch) in [("a", 15), ("a", 1), ("b", 2)] {
         assert_eq!(voter.on_given_back(at(10), node, epoch), None);
         assert_eq!(bound(&voter, at(10)), Some(("a", 2, ms(4030))));
     }
-    // Nor is anything noted of it.
+    // The voter has not remembered those releases either.
     assert_eq!(asks(&mut voter, at(20), &vote("a", 3, s(4))), Ok(Some(record("a", 3, s(4)))));
     assert_eq!(voter.on_given_back(at(30), "a", 3), Some(record("a", 3, Duration::ZERO)));
     assert_eq!(bound(&voter, at(30)), None);
@@ -216,7 +217,7 @@ fn voters_that_came_with_the_holder_are_in_force_when_a_majority_of_them_carries
         self::asks(&mut voter, at(0), &vote("a", 1, s4)).unwrap();
         voter.reconfigure(at(1000), abcd.clone());
         assert_eq!(voter.in_force(), abc().digest());
-        // The lease that it renews may still be that of `a` and this node alone, which are no majority of the new ones.
+        // The renewed lease may still rest only on `a` and this node, which are not a quorum of the new set.
         asks(&mut voter, at(1000), renewal("a", 1, s4));
         assert_eq!((voter.voters(), voter.in_force()), (&abcd, 0));
         voter
@@ -224,16 +225,16 @@ fn voters_that_came_with_the_holder_are_in_force_when_a_majority_of_them_carries
     let mut voter = changed();
     asks(&mut voter, at(2000), Ask { carried: Some(true), ..renewal("a", 1, s4) });
     assert_eq!(voter.in_force(), abcd.digest());
-    // An older holder does not say so: it is over after the hold.
+    // A holder of an older version does not state this, so the set counts as active after the hold.
     let mut voter = changed();
     asks(&mut voter, at(5000), renewal("a", 1, s4));
     assert_eq!((voter.in_force(), voter.next_deadline()), (0, Some(at(5040))));
     voter.on_timer(at(5040));
     assert_eq!(voter.in_force(), abcd.digest());
-    // Of two nodes one holds it alone while the other is off.
+    // With two nodes, one holds the lease alone while the other is off.
     asks(&mut voter, at(6000), Ask { carried: Some(false), ..renewal("a", 1, s4) });
     assert_eq!(voter.in_force(), 0);
-    // Nor does a restart make it true.
+    // A restart does not make the set count as active either.
     let mut voter = Voter::new(at(0), abcd.clone(), Some(Record { voters: abcd.clone(), ..record("a", 1, s4) }));
     assert_eq!(voter.in_force(), 0);
     voter.on_release(at(10), &release("a", 1));
@@ -242,7 +243,7 @@ fn voters_that_came_with_the_holder_are_in_force_when_a_majority_of_them_carries
 
 #[test]
 fn a_lease_that_was_won_without_this_vote_is_known_by_its_epoch() {
-    // Of two nodes, while this one was away.
+    // With two nodes, the other one has won a lease while this one was absent.
     let away = || Voter::new(at(0), abc(), Some(record("a", 5, s(4))));
     let mut voter = away();
     assert!(matches!(asks(&mut voter, at(10), &renewal("b", 8, s(4))), Err(Refusal::Bound { .. })));
@@ -250,7 +251,7 @@ fn a_lease_that_was_won_without_this_vote_is_known_by_its_epoch() {
     let mut voter = away();
     assert_eq!(voter.on_release(at(10), &release("b", 8)), None);
     assert_eq!(voter.highest(), 8);
-    // A candidate may have won nothing.
+    // The epoch of a candidate is not adopted, because it may have won nothing.
     assert!(matches!(asks(&mut voter, at(20), &vote("b", 12, s(4))), Err(Refusal::Bound { .. })));
     assert_eq!(voter.on_release(at(30), &Release { was_held: false, ..release("b", 12) }), None);
     assert_eq!(voter.highest(), 8);
@@ -262,7 +263,7 @@ fn a_question_that_comes_after_the_release_of_its_lease_is_refused() {
     asks(&mut voter, at(0), &vote("a", 1, s(4))).unwrap();
     voter.on_release(at(10), &release("a", 1));
     assert_eq!(asks(&mut voter, at(20), &renewal("a", 1, s(4))), Err(Refusal::Stale));
-    // The release of a candidate may overtake its question.
+    // A candidate's release may overtake its request.
     voter.on_release(at(30), &release("a", 2));
     assert_eq!(asks(&mut voter, at(40), &vote("a", 2, s(4))), Err(Refusal::Stale));
     assert_eq!(asks(&mut voter, at(40), &vote("a", 3, s(4))), Ok(Some(record("a", 3, s(4)))));
@@ -359,7 +360,7 @@ fn whoever_renews_its_lease_goes_on_while_a_voter_waits() {
     let mut voter = Voter::new_or_lost(at(0), abc(), s(4));
     assert_eq!(asks(&mut voter, at(1000), &renewal("a", 7, s(4))), Ok(Some(record("a", 7, s(4)))));
     assert_eq!(asks(&mut voter, at(1000), &vote("b", 8, s(4))), Err(bound_to("a", ms(4040))));
-    // And what it gives back is not for others before the time is over.
+    // After a release, other nodes still have to wait for the rest of the hold.
     voter.on_release(at(2000), &release("a", 7));
     assert_eq!(asks(&mut voter, at(2000), &vote("b", 8, s(4))), Err(Refusal::New { left: ms(2040) }));
 }
@@ -384,7 +385,7 @@ fn of_two_nodes_one_that_was_off_while_the_other_went_on_votes_at_once_and_doubt
     };
     let refused = |voter: &mut Voter, now, ask, voters: &Voters| voter.on_ask(now, &with(ask, voters)).verdict.refused;
     assert_eq!(refused(&mut back(), at(1000), vote("b", 8, s(4)), &two), None);
-    // The third one is added while what may have been promised to `b` would still bind.
+    // The third node is added while a forgotten promise to `b` could still be binding.
     let mut voter = back();
     assert_eq!(refused(&mut voter, at(1000), vote("a", 8, s(4)), &two), None);
     voter.on_release(at(1001), &Release { was_held: false, ..release("a", 8) });
@@ -398,7 +399,7 @@ fn a_candidate_that_comes_again_after_a_refusal_makes_nobody_doubt_its_record() 
     assert!(matches!(asks(&mut voter, at(1000), &vote("b", 6, s(4))), Err(Refusal::Bound { .. })));
     voter.on_release(at(1001), &release("a", 5));
     assert!(asks(&mut voter, at(1002), &vote("b", 7, s(4))).is_ok());
-    // One that knows of more is another matter, whatever it was refused.
+    // A candidate that knows of a later epoch does cause the wait, even if it was refused before.
     let mut voter = Voter::new(at(0), abc(), Some(record("a", 5, s(4)))).in_doubt(at(0), s(4));
     assert!(asks(&mut voter, at(1000), &vote("b", 8, s(4))).is_err());
     voter.on_release(at(1001), &release("a", 5));
@@ -410,7 +411,7 @@ fn a_vote_that_could_not_be_written_is_to_be_written_with_the_next_renewal() {
     let mut voter = voter();
     let step = voter.on_ask(at(0), &with(vote("a", 1, s(4)), &abc()));
     let written = step.record.unwrap();
-    // The disk refuses; the node is bound all the same, but no vote has left it.
+    // The write has failed. The voter is bound anyway, but has not sent a grant.
     let step = voter.on_ask(at(4040), &with(renewal("a", 1, s(4)), &abc()));
     assert_eq!(step.record, Some(written.clone()));
     let step = voter.on_ask(at(4050), &with(renewal("a", 1, s(4)), &abc()));
@@ -434,7 +435,7 @@ fn a_candidate_with_other_voters_is_refused_and_told_which() {
     let step = voter.on_ask(at(0), &with(vote("a", 1, s(4)), &nodes("a b")));
     assert_eq!(step.verdict.refused, Some(Refusal::Voters { ours: abc() }));
     assert_eq!((step.record, voter.highest()), (None, 0));
-    // Also by one that gives no vote yet: waiting mends nothing.
+    // A waiting voter reports the mismatch too, because waiting would not fix it.
     let step = Voter::new_or_lost(at(0), abc(), s(4)).on_ask(at(0), &with(vote("a", 1, s(4)), &nodes("a b")));
     assert_eq!(step.verdict.refused, Some(Refusal::Voters { ours: abc() }));
     assert_eq!(abc().difference(&nodes("a b d")), ["c", "d"]);
@@ -457,7 +458,7 @@ fn new_voters_come_into_force_with_the_holders_renewal() {
     let mut voter = voter();
     asks(&mut voter, at(0), &vote("a", 1, s(4))).unwrap();
     voter.reconfigure(at(10), nodes("a b"));
-    // Until then it renews with the old ones.
+    // Until the holder switches, it renews with the old set.
     assert_eq!(asks(&mut voter, at(20), &renewal("a", 1, s(4))), Ok(None));
     let step = voter.on_ask(at(30), &with(renewal("a", 1, s(4)), &nodes("a b")));
     assert_eq!((step.verdict.refused, voter.voters(), voter.pending()), (None, &nodes("a b"), None));
@@ -549,7 +550,7 @@ fn a_vote_that_is_kept_binds_without_end_and_is_on_disk_first() {
     let step = voter.on_ask(at(1000), &kept(renewal("a", 1, s(4))));
     assert!(step.verdict.kept);
     assert_eq!(step.record, Some(Record { kept: true, ..record("a", 1, s(4)) }));
-    // Until it is on disk, each renewal wants it there.
+    // Each renewal returns the record again until it is on disk.
     assert!(voter.on_ask(at(2000), &kept(renewal("a", 1, s(4)))).record.is_some());
     voter.recorded(&record("a", 1, s(4)));
     assert!(voter.on_ask(at(2001), &kept(renewal("a", 1, s(4)))).record.is_some(), "that was the one before");
@@ -604,7 +605,7 @@ fn a_voter_that_has_lost_its_record_gives_no_vote_while_it_is_paused_and_then_wa
     voter.pause(at(1_000_000), false, s(4));
     assert_eq!(asks(&mut voter, at(1_004_039), &vote("b", 2, s(4))), Err(Refusal::Waits { left: ms(1) }));
     assert!(asks(&mut voter, at(1_004_040), &vote("b", 2, s(4))).is_ok());
-    // One that knows what it has promised goes by that.
+    // A voter that knows its promises does not wait during a pause.
     voter.pause(at(1_005_000), true, s(4));
     assert!(asks(&mut voter, at(1_010_000), &vote("c", 3, s(4))).is_ok());
 }
@@ -618,7 +619,7 @@ fn a_recorded_vote_that_was_kept_is_kept_after_a_restart() {
     assert_eq!(bound(&voter, at(1_000_000)), Some(("a", 4, ms(4040))));
 }
 
-/// The same for a pause that ends by itself.
+/// A request for a pin with a time limit, as in a timed pause.
 fn kept_for_a_time(ask: Ask, span: Duration) -> Ask {
     Ask { kept_for: Some(span), ..kept(ask) }
 }
@@ -628,13 +629,13 @@ fn a_vote_that_is_kept_for_a_time_is_free_a_hold_after_it_with_the_drift_of_both
     let mut voter = voter();
     asks(&mut voter, at(0), &vote("a", 1, s(4))).unwrap();
     let first = asks(&mut voter, at(1000), &kept_for_a_time(renewal("a", 1, s(4)), s(96))).unwrap();
-    // A hold more than needed, so that the next ones need no record.
+    // The record has one hold more than needed, so that the next renewals need no write.
     assert_eq!(first, Some(Record { kept: true, kept_for: Some(s(100)), ..record("a", 1, s(4)) }));
     assert_eq!(asks(&mut voter, at(2010), &kept_for_a_time(renewal("a", 1, s(4)), s(95))), Ok(None));
     assert!(!voter.bound(at(2010)).unwrap().kept, "it has an end");
     assert_eq!(asks(&mut voter, at(50_000), &vote("b", 2, s(4))), Err(bound_to("a", ms(2010 + 99_990 - 50_000))));
     assert!(asks(&mut voter.clone(), at(2010 + 99_990), &vote("b", 2, s(4))).is_ok());
-    // After a restart it binds no shorter.
+    // After a restart the vote stays bound at least as long.
     let found = Voter::new(at(10_000), abc(), first);
     assert_eq!(bound(&found, at(10_000)), Some(("a", 1, ms(105_040))));
 }
@@ -659,7 +660,7 @@ fn a_vote_is_kept_without_end_after_it_was_for_a_time_and_for_longer_only_on_dis
     let for_ever = Some(Record { kept: true, ..record("a", 1, s(4)) });
     assert_eq!(asks(&mut voter, at(2), &kept(renewal("a", 1, s(4)))), Ok(for_ever));
     assert_eq!(asks(&mut voter, at(1_000_000), &vote("b", 2, s(4))), Err(kept_for("a")));
-    // A worker that is back, while the pause still lasts, frees it from that.
+    // A holder that returns during the pause turns the unlimited pin into a timed one again.
     let step = voter.on_ask(at(1_000_000), &kept_for_a_time(renewal("a", 1, s(4)), s(10)));
     assert_eq!((step.record, step.afterwards.and_then(|record| record.kept_for)), (None, Some(s(14))));
 }

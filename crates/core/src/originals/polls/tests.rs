@@ -1,4 +1,4 @@
-//! The watchdog on a virtual clock: heartbeat 1 s, timeout 2 s.
+//! Tests for the legacy witness on a virtual clock: heartbeat 1 s, timeout 2 s.
 
 use super::*;
 use crate::config::Address;
@@ -20,7 +20,7 @@ fn watchdog() -> Bench {
     Bench::with_script(Role::Watchdog, "")
 }
 
-/// Complaints since the last look: when, and to whom.
+/// Returns the time and the recipient of each complaint since the last check.
 fn complaints(bench: &mut Bench) -> Vec<(core::time::Duration, Address)> {
     let complaint = |(at, action)| match action {
         Action::Original(OriginalAction::Complain(to)) => Some((at, to)),
@@ -29,7 +29,7 @@ fn complaints(bench: &mut Bench) -> Vec<(core::time::Duration, Address)> {
     bench.actions.drain(..).filter_map(complaint).collect()
 }
 
-/// Complaints that the main daemon was told of since the last look.
+/// Counts the complaint events since the last check.
 fn count(bench: &Bench) -> usize {
     bench.actions.iter().filter(|(_, action)| matches!(action, Action::Event(Event::Complaining { .. }))).count()
 }
@@ -101,7 +101,7 @@ fn a_silent_primary_costs_one_complaint_in_each_heartbeat() {
         bench.polled(C, STANDS_BY);
         while bench.now < until {
             bench.wait(step);
-            // The process of the worker tells each poll of B that has had its time.
+            // Simulate the process, which reports each poll of B that has timed out.
             let (link, since) = asked[asked.len() - 1];
             if bench.now.since(since) == timeout {
                 bench.give(Input::Original(OriginalInput::Polled { link, answer: Err("no answer".to_string()) }));

@@ -1,4 +1,4 @@
-//! What a worker has left running when it ended, under this daemon or under the one before.
+//! Tests for resources that a worker left running, under this daemon or the previous one.
 
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
@@ -26,7 +26,8 @@ fn who_only_stops_what_was_left_running_knows_that_a_lease_is_running_out() {
     assert!(cleaner.only_stops && cleaner.in_haste, "an orphaned call that ignores TERM must not outlast the votes");
 }
 
-/// A daemon starts with the script `/new`, and finds that `left` may run. Its `stop` ends when the test says so.
+/// Starts a daemon with the script `/new` that finds the script `left` possibly running. `stop` hangs until the test
+/// releases it.
 fn finds(left: &str, role_on_start: &str) -> DaemonBench {
     let config = lease_config(&["b", "c"], "", &alloc::format!("exec /new role_on_start {role_on_start}"));
     let mut bench = DaemonBench::with_lease("", "").running().hanging(Hook::Stop);
@@ -35,7 +36,7 @@ fn finds(left: &str, role_on_start: &str) -> DaemonBench {
     bench
 }
 
-/// Role and script of the workers that were started since this was asked last.
+/// The role and script of each worker started since the last call.
 fn workers(bench: &mut DaemonBench) -> Vec<(Role, String)> {
     let started = bench.started().into_iter().map(|(_, of)| (of.role, of.resource.exec.to_string())).collect();
     bench.take();
@@ -138,7 +139,7 @@ fn the_pause_after_a_worker_that_has_died_at_once_ends_with_the_lease() {
     bench = bench.without("b c").late();
     bench.wait(ms(2_900));
     bench.worker_exits(WorkerExit::Signal(9));
-    // The lease runs; it is over; workers keep dying.
+    // The three cases: the lease is valid, it has expired, and workers keep dying.
     for pause in [100, 0, 500].map(ms) {
         bench.take();
         let died = bench.now;

@@ -11,7 +11,7 @@ use crate::supervisor::standby::standby;
 use crate::testing::{DaemonBench, RESOURCE, ms, s};
 use crate::types::{Role, State};
 
-/// One of two hosts whose primary has fallen silent, at the moment at which the fence script is called.
+/// One of two hosts whose primary has fallen silent, at the moment when the fence script is requested.
 fn fencing() -> DaemonBench {
     let mut bench = DaemonBench::bound_to_b("fence /off", s(0), false).in_role(Role::Secondary);
     let b = bench.peer("b", Role::Primary, 100, State::Run);
@@ -43,7 +43,7 @@ fn calls_again(bench: &mut DaemonBench) {
     assert!(is_called(bench, Loss::Failed), "the script is not called");
 }
 
-/// Within 40 s in which `b` is out of reach for this reason.
+/// Whether fencing is requested within 40 s in which `b` is unreachable for the reason `why`.
 fn is_called(bench: &mut DaemonBench, why: fn(String) -> Loss) -> bool {
     bench.on("b", |b| b.away = Some(why("no".to_string())));
     (0..400).any(|_| {

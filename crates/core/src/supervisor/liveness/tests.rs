@@ -1,4 +1,4 @@
-//! Guardians that do not answer.
+//! Tests for unresponsive workers.
 
 use alloc::format;
 use alloc::string::String;
@@ -17,14 +17,14 @@ fn is_killed(net: &Net, at: usize) -> bool {
     net.told(at).contains(&&Event::WorkerKilled(WorkerFault::Silent))
 }
 
-/// Freezes a guardian, and waits until it owes an answer.
+/// Freezes a worker and waits until a request to it is outstanding.
 fn freeze(net: &mut Net, at: usize) {
     net.forget();
     net.freeze(at, "r");
     net.until(s(20), |net| net.count(at, |action| matches!(action, Action::Brief(..))) > 0);
 }
 
-/// A whole daemon whose guardian has no process yet.
+/// A daemon whose primary worker has no process yet.
 fn primary() -> DaemonBench {
     DaemonBench::with_lease("", "").late().in_role(Role::Primary)
 }
@@ -54,7 +54,7 @@ fn a_silent_worker_that_is_one_of_many_has_until_a_while_after_the_end_of_its_le
         net.freeze(A, "r");
         net.cut_off(A);
         net.until(s(4), |net| is_killed(net, A));
-        // When all have lost their leases at once they are late, and those in their places would stop too late.
+        // When all leases expire at once, the workers are merely late, and replacements would stop too late.
         assert_eq!(net.now, if others == 0 { until - ms(250) } else { until + ms(250) });
         net.until(ms(250), |net| !net.runs(A, "r"));
     }

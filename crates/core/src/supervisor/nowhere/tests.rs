@@ -7,7 +7,7 @@ use crate::hooks::Hook;
 use crate::testing::{DaemonBench, s};
 use crate::types::{Role, State};
 
-/// What is told within so many seconds.
+/// The not-running alert logged within the given number of seconds, if any.
 fn told_in(bench: &mut DaemonBench, seconds: u64) -> Option<String> {
     let mut told = None;
     for _ in 0..seconds {
@@ -28,7 +28,7 @@ fn of(role: Role, inside: &str) -> DaemonBench {
     DaemonBench::with_lease("", inside).in_role(role)
 }
 
-/// A secondary that reaches all, and gets no vote.
+/// A secondary that reaches all peers but gets no vote.
 fn refused() -> DaemonBench {
     let mut bench = of(Role::Secondary, "");
     bench.on("b c", |other| other.refuses = Some(crate::lease::Refusal::NotRecorded));

@@ -1,4 +1,4 @@
-//! One node that has connected: what it has said, and when it counts as silent.
+//! The state of one inbound peer session: what the peer has reported, and when it counts as silent.
 
 use alloc::string::String;
 
@@ -11,85 +11,85 @@ use crate::types::{Role, State};
 use crate::wire::bundle::Echo;
 use crate::wire::peer::{Heard, Said};
 
-/// A node that has connected and says nothing for so many heartbeats (and no less than its `timeout`) is gone: twice as many as a node that
-/// hears the primary lets pass.
+/// A connected peer that is silent for this many heartbeats, and at least for `timeout`, is considered gone. This is
+/// twice the interval of an idle node that hears the primary.
 pub(crate) const SILENT_BEATS: u32 = 6;
-/// A primary that says nothing for so many heartbeats is not connected any more, as far as a takeover is concerned.
+/// For a takeover, a primary that is silent for this many heartbeats no longer counts as connected.
 pub(super) const PRIMARY_SILENT_BEATS: u32 = 2;
-/// The same of the others, which speak at every [`REST_BEATS`]th, as far as anybody is told of them.
+/// Any other peer is reported as silent after this many heartbeats. It sends only once in [`REST_BEATS`].
 const OTHERS_SILENT_BEATS: u32 = REST_BEATS + 1;
 
-/// A node that has connected.
+/// A peer that has opened a session to this node.
 #[derive(Debug)]
 pub(super) struct Peer {
     pub(super) node: String,
     pub(super) address: Address,
     pub(super) role: Role,
     pub(super) priority: i32,
-    /// What tells its tenure from others.
+    /// Identifies the peer's daemon instance.
     pub(super) life: Option<u64>,
-    /// When it connected.
+    /// When the peer connected.
     pub(super) since: Instant,
-    /// Higher than that of all who had connected before.
+    /// The session's sequence number, higher than that of all earlier open sessions.
     pub(super) number: u64,
-    /// When it was heard last; what it said at first counts when it has proved to have the key, by a beat.
+    /// When the peer was last heard. Its `Hello` counts only once a heartbeat has proved that it has the key.
     pub(super) heard: Instant,
-    /// It has said something since.
+    /// The peer has sent a message since its `Hello`, which proves that it has the key.
     pub(super) is_proven: bool,
     pub(super) state: State,
-    /// The digest of the voters in its configuration.
+    /// The digest of the peer's configured voter set.
     pub(super) voters: u64,
-    /// It asks a holder for the lease that it wants.
+    /// If the peer wants the lease, it explicitly requests it from the holder.
     pub(super) asks_holder: bool,
-    /// What its file says for all nodes alike, as it has told.
+    /// The cluster-wide settings in the peer's configuration, as it reported them.
     pub(super) shared: Option<Shared>,
-    /// It has given the lease back since it was heard last: it is no primary any more.
+    /// The peer has released the lease and requested no vote since, so it is no longer primary.
     pub(super) has_released: bool,
-    /// It renews a lease, or runs the resource.
+    /// The peer renews a lease or runs the resource.
     pub(super) is_holder: bool,
-    /// It has asked for the resource, and shall hear why it does not get it.
+    /// Why the peer's handover request was refused, to be sent with the next reply.
     pub(super) no_fetch: Option<String>,
-    /// What it knows of a pause.
+    /// The pause state that the peer reported.
     pub(super) pause: Option<Pause>,
-    /// How many votes are kept for it.
+    /// The number of votes pinned to the peer.
     pub(super) votes_kept: u32,
-    /// Its last beat and the answer to it, to which it is held when it repeats it.
+    /// The peer's last heartbeat, which a repeat stands for. `answered` is the reply to it.
     pub(super) said: Option<Said>,
     pub(super) answered: Option<Heard>,
-    /// The beat that is being answered is that one again, and gets no other answer than this.
+    /// Set while a repeated heartbeat is processed. This outcome replaces the normal reply.
     pub(super) echo: Option<Echo>,
 }
 
 impl Peer {
-    /// It runs nothing, and wants no vote.
+    /// Whether the peer runs nothing and requests no vote.
     pub(super) fn is_idle(&self, state: State, ask: Option<&Ask>) -> bool {
         ask.is_none() && (self.role == Role::Watchdog || state == State::Stopped)
     }
 
-    /// It is primary and runs the resource, as it said last.
+    /// Whether the peer last reported that it is primary and runs the resource.
     pub(super) fn runs(&self) -> bool {
         self.is_proven && !self.has_released && (self.role, self.state) == (Role::Primary, State::Run)
     }
 
-    /// What it said last still holds, as far as that can be known: it would have spoken again by now if it were gone.
+    /// Whether the peer's last report is still current: its next message is not yet overdue.
     pub(super) fn is_current(&self, now: Instant, settings: &Resource) -> bool {
         let beats = if self.role == Role::Primary { PRIMARY_SILENT_BEATS } else { OTHERS_SILENT_BEATS };
         now.since(self.heard) < settings.heartbeat_interval * beats
     }
 }
 
-/// What a node said of itself last.
+/// The status that a peer last reported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Word {
     pub(crate) role: Role,
     pub(crate) state: State,
     pub(crate) priority: i32,
     pub(crate) connected_for: Duration,
-    /// It should have spoken again since: for how long it has not.
+    /// How long the peer has been silent, if its next message is overdue.
     pub(crate) silent_for: Option<Duration>,
 }
 
-/// After this time without a word a node that should speak is taken for gone.
+/// The silence after which a connected peer is considered gone.
 pub(crate) fn silence_limit(settings: &Resource) -> Duration {
     settings.timeout.max(settings.heartbeat_interval * SILENT_BEATS)
 }

@@ -1,4 +1,4 @@
-//! The record of the vote of this node: read at the start, and written before a vote is given.
+//! This node's vote record: read at startup, and written before a vote is given.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -16,32 +16,33 @@ use crate::supervisor::context::Context;
 use crate::time::{Duration, Instant};
 use crate::timing::terms;
 
-/// A record that could not be read is looked for again after this time: each look may keep a thread waiting for the disk.
+/// The delay before a failed read or write of the record is retried. Each attempt may block a thread on the disk.
 const FIND_AGAIN: Duration = Duration::from_secs(1);
 
 impl Peers {
-    /// The resource that has to end here before this node votes.
+    /// The resource that must end on this node before it votes.
     pub(crate) fn follows(&self) -> Option<&str> {
         self.follows.as_deref()
     }
 
-    /// `None`: it waits for none.
+    /// Defers reading the vote record until the resource `old` has ended. With `None`, reads it now.
     pub(crate) fn vote_after(&mut self, cx: &mut Context<'_>, settings: &Resource, old: Option<String>) {
         cx.out.extend(old.is_none().then(|| Action::FindRecord(settings.name.clone())));
         self.follows = old;
     }
 
-    /// A resource that this one may be by a new name has ended here, and the vote for it binds until then.
+    /// Records that the vote for an ended resource stays bound until `until`. This resource may be the same one under a
+    /// new name.
     pub(crate) fn inherit_vote(&mut self, until: Option<Instant>) {
         self.old_vote_ends = self.old_vote_ends.max(until);
     }
 
-    /// The record was looked for before, in vain.
+    /// Whether an earlier attempt to read the record has failed.
     pub(crate) const fn has_looked(&self) -> bool {
         self.no_votes.is_some()
     }
 
-    /// What was found on disk from before the start.
+    /// Handles the result of reading the vote record at startup.
     pub(crate) fn on_record_found(
         &mut self,
         cx: &mut Context<'_>,
@@ -72,7 +73,8 @@ impl Peers {
                 Voter::without_record(cx.now, voters, hold)
             }
         });
-        // Of two nodes the holder has its own vote, too, and gives none for the new name while it runs the old one.
+        // With two nodes no wait is needed. The holder has its own vote, and gives none for the new name while it runs
+        // the old one.
         if let (Some(voter), Some(until), false) = (&mut self.voter, self.old_vote_ends, is_pair(settings.nodes.len()))
         {
             voter.wait_until(until);
@@ -83,13 +85,15 @@ impl Peers {
         self.mind_lost_vote(cx.now, settings);
     }
 
-    /// A record that is lost may have been of a vote that a pause has kept. What runs by it does so until its node knows that the pause is over.
+    /// Tells the voter whether a pause may be in effect. A lost record may have held a pinned vote, and its holder
+    /// keeps running until it learns that the pause is over.
     pub(super) fn mind_lost_vote(&mut self, now: Instant, settings: &Resource) {
         let is_paused = self.pause.is_paused() || self.may_still_be_paused(now).is_some();
         self.voter.iter_mut().for_each(|voter| voter.pause(now, is_paused, terms(settings).hold()));
     }
 
-    /// A node that has not heard of the end of a pause in which this one had no record, unless another one is known to hold the lease.
+    /// A node that has not yet seen the end of a pause during which this node had no record. `None` if a node is known
+    /// to hold the lease.
     pub(super) fn may_still_be_paused(&self, now: Instant) -> Option<&str> {
         let voter = self.voter.as_ref().filter(|voter| voter.waits_for_a_pause() && !self.pause.is_paused())?;
         let knows = |node: &&str| *node == self.me || self.know_of_pause().any(|known| known == *node);
@@ -104,7 +108,7 @@ impl Peers {
         id
     }
 
-    /// A record is on disk, or cannot be written. Records are written in their order.
+    /// Handles the result of writing a record. Records are written in order.
     pub(crate) fn on_recorded(
         &mut self,
         cx: &mut Context<'_>,
@@ -118,14 +122,14 @@ impl Peers {
         if let (Some((_, record)), Some(voter), Ok(())) = (written.last(), &mut self.voter, &result) {
             voter.recorded(&record);
             let vote = (record.holder, record.epoch);
-            // One that is given back has no time left.
+            // The record of a released vote has a hold of zero.
             if !record.hold.is_zero() && self.told_vote.as_ref() != Some(&vote) {
                 cx.event(settings, Event::VoteGiven { to: vote.0.clone(), epoch: vote.1 });
                 self.told_vote = Some(vote);
             }
         }
         let due: Vec<Owed> = self.owed.extract_if(.., |owed| owed.id == id).collect();
-        // The next vote may be months away, and a node may have a thousand resources.
+        // Free the memory: the next vote may be months away, and a node may have a thousand resources.
         self.owed.shrink_to_fit();
         self.writing.shrink_to_fit();
         for owed in due {
@@ -144,7 +148,7 @@ impl Peers {
         }
     }
 
-    /// A record that could not be read is looked for again; voters that have come into force are written.
+    /// Retries reading an unreadable record, and writes a newly activated voter set.
     pub(crate) fn mind_record(&mut self, cx: &mut Context<'_>, settings: &Resource) {
         if self.find_again.take_if(|at| cx.now >= *at).is_some() {
             cx.out.push(Action::FindRecord(settings.name.clone()));

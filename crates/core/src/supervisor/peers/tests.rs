@@ -18,7 +18,7 @@ fn ask(bench: &mut DaemonBench, conn: ConnId, seq: u64, node: &str, kind: Kind, 
     bench.beat(conn, seq, State::Unknown, Some(DaemonBench::ask_of(node, kind, epoch)));
 }
 
-/// The verdict that a node has got since the last look.
+/// The refusal, if any, in the first vote reply sent on `conn` since the last `take`.
 fn verdict(bench: &DaemonBench, conn: ConnId) -> Option<Option<Refusal>> {
     bench.heard(conn).into_iter().find_map(|heard| heard.verdict).map(|verdict| verdict.refused)
 }
@@ -28,7 +28,7 @@ fn record(bench: &mut DaemonBench) -> u64 {
     id
 }
 
-/// `b` holds the vote of this node for epoch 1.
+/// A node whose vote is bound to `b` for epoch 1.
 fn bound() -> (DaemonBench, ConnId) {
     let mut bench = bench();
     let b = bench.peer("b", Role::Primary, 100, State::Stopped);
@@ -132,7 +132,7 @@ fn a_vote_leaves_when_its_record_is_on_disk() {
     bench.take();
     ask(&mut bench, b, 2, "b", Kind::Vote, 1);
     assert_eq!(verdict(&bench, b), None);
-    // A second question before the disk is done has a record of its own: the first one may fail.
+    // A second request before the write completes gets its own record, because the first write may fail.
     ask(&mut bench, b, 3, "b", Kind::Renew, 1);
     assert_eq!((verdict(&bench, b), bench.records().len()), (None, 2));
     assert_eq!(
@@ -175,7 +175,7 @@ fn a_vote_that_cannot_be_recorded_is_refused_and_that_is_told_once() {
     assert_eq!(told(&bench), 2, "it was mended meanwhile");
 }
 
-/// A worker runs, which takes its time to end.
+/// Begins a shutdown while a worker runs that is slow to exit.
 fn leave(bench: &mut DaemonBench) {
     bench.set_role(Role::Secondary);
     bench.give(Input::Stop);
@@ -190,7 +190,7 @@ fn a_node_that_is_being_stopped_gives_its_free_vote_to_nobody() {
     ask(&mut bench, b, 2, "b", Kind::Vote, 1);
     assert_eq!((verdict(&bench, b), bench.records().len()), (Some(Some(Refusal::Leaving)), 0));
     bench.take();
-    // Nor does it join a lease that was won without it.
+    // The node also does not join a lease that was won without it.
     ask(&mut bench, b, 3, "b", Kind::Renew, 1);
     assert_eq!((verdict(&bench, b), bench.records().len()), (Some(Some(Refusal::Leaving)), 0));
 }
@@ -262,7 +262,7 @@ fn a_vote_whose_time_is_over_is_told_to_be_free_before_the_next_one_is_given() {
     let (mut bench, _) = bound();
     let c = bench.peer("c", Role::Secondary, 100, State::Stopped);
     bench.take();
-    // No timer comes between.
+    // No timer fires in between.
     bench.now = bench.now + s(5);
     ask(&mut bench, c, 2, "c", Kind::Vote, 2);
     let freed =
@@ -280,7 +280,7 @@ fn a_vote_found_on_disk_binds_for_its_whole_hold() {
     assert_eq!(verdict(&bench, b), Some(Some(Refusal::Bound { holder: "c".to_string(), left: ms(4_040) })));
 }
 
-/// A node has connected, and has these voters in its file.
+/// Connects `node` with `voters` as its configured voter set.
 fn has_file(bench: &mut DaemonBench, node: &str, voters: &Voters) {
     let hello = Hello { voters: voters.clone(), ..DaemonBench::hello_of(node, Role::Secondary, 100) };
     let conn = bench.hello(node, hello);
@@ -289,8 +289,8 @@ fn has_file(bench: &mut DaemonBench, node: &str, voters: &Voters) {
     bench.said(conn, &beat);
 }
 
-/// A daemon of the nodes `a` and `others`, which was one of `a`, `b` and `c` before it was started. All of them have its file; then its worker hears what
-/// they have in force.
+/// Starts a daemon configured with `a` and `others`, whose recorded voters are `a`, `b` and `c`. All peers have the
+/// same configuration, and then report the active sets in `in_force`.
 fn after_a_change(others: &[&str], in_force: &[(&str, &Voters)]) -> DaemonBench {
     let mut bench = DaemonBench::without_record(lease_config(others, "", "auto_takeover off"));
     let found =
@@ -336,7 +336,7 @@ fn a_node_alone_with_the_nodes_in_its_file_goes_on_by_those_before() {
     have(&mut bench, &["b", "c"], &["a", "b", "c"]);
     assert_eq!(in_force_here(&bench), abc(), "`d` is a typing error: nobody else has it");
     let abd = Voters::new(["a", "b", "d"].map(String::from));
-    // It was none: `b` has read the same file.
+    // It was no typo after all: `b` has loaded the same configuration.
     has_file(&mut bench, "b", &abd);
     assert_eq!(in_force_here(&bench), Voters::new(["a", "b", "c", "d"].map(String::from)));
 }
@@ -406,7 +406,7 @@ fn a_silent_node_is_dropped() {
     assert!(!bench.is_closed(b));
     bench.wait(ms(1));
     assert!(bench.is_closed(b));
-    // Whatever it says now, it is no node of the resource any more.
+    // The session is closed, so further messages get no reply.
     bench.take();
     bench.beat(b, 2, State::Run, None);
     assert!(bench.heard(b).is_empty());
@@ -490,7 +490,7 @@ fn reload(bench: &mut DaemonBench, nodes: &[&str]) -> Vec<String> {
     told
 }
 
-/// The worker has heard that these nodes have these voters in force.
+/// Makes the nodes in `those` report `nodes` as their active voter set.
 fn have(bench: &mut DaemonBench, those: &[&str], nodes: &[&str]) {
     let voters = Voters::new(nodes.iter().map(ToString::to_string));
     bench.lose("b c d e", "no answer");
@@ -513,10 +513,10 @@ fn voters_change_one_by_one_and_when_a_majority_has_those_of_now() {
     assert!(why[0].ends_with(told), "{why:?}");
     have(&mut bench, &["b", "c"], &["a", "b", "c"]);
     assert!(reload(&mut bench, &["b", "c", "d"]).is_empty());
-    // Of the four of now, `b` still has the three of before.
+    // Of the four current voters, `b` still uses the previous three.
     let why = reload(&mut bench, &["b", "d"]);
     assert!(why[0].contains("only 1 of 4"), "{why:?}");
-    // What does not change needs nobody.
+    // An unchanged voter set needs no agreement.
     assert!(reload(&mut bench, &["b", "c", "d"]).is_empty());
 }
 
@@ -528,15 +528,15 @@ fn a_change_that_comes_too_early_is_refused_with_what_helps() {
     };
     let mut bench = bench();
     bench.set_role(Role::Secondary);
-    // Nobody is there: a reload on those that are gone for good would help nobody.
+    // No peer is reachable. Advice to reload would not help if they are gone for good.
     let told = next(&mut bench);
     assert!(told.starts_with("start hastmon on b and c, and try again."), "{told}");
     assert!(told.ends_with("gone for good: hastmon(8), the end of \"Changing the nodes\""), "{told}");
-    // `b` answers, and still has another file.
+    // `b` replies, but still has another configuration.
     have(&mut bench, &["b"], &["a", "b"]);
     let told = next(&mut bench);
     assert!(told.contains("hastmonctl reload on b, while the file there still has the present ones"), "{told}");
-    // It has read the file by now.
+    // `b` has now loaded the configuration.
     bench.peer("b", Role::Secondary, 100, State::Stopped);
     assert_eq!(next(&mut bench), "wait a few heartbeats, and try again");
 }
@@ -624,7 +624,7 @@ fn a_node_is_heard_from_the_friends_of_the_file_though_the_resource_has_its_own(
 fn a_vote_is_free_when_somebody_else_has_heard_that_its_lease_was_given_back() {
     let (mut bench, _) = bound();
     let c = bench.peer("c", Role::Secondary, 100, State::Stopped);
-    // Of an earlier lease, and of another node.
+    // Neither release applies: one is for an earlier lease, and one for another node.
     for (node, epoch) in [("b", 0), ("a", 9)] {
         bench.said(c, &Said::GivenBack { node: node.to_string(), epoch });
     }

@@ -1,4 +1,4 @@
-//! What is known of the other nodes and of the vote, for those who ask.
+//! Read-only queries about the connected peers and this node's vote.
 
 use alloc::collections::BTreeMap;
 use alloc::string::{String, ToString};
@@ -17,12 +17,13 @@ use crate::wire::detail::Difference;
 use crate::wire::peer::Hello;
 
 impl Peers {
-    /// Why this node gives no votes at the moment: what it has promised cannot be read, or what it would promise not be written.
+    /// Why this node currently gives no votes: its vote record cannot be read or written.
     pub(crate) fn no_votes(&self) -> Option<&str> {
         self.no_votes.as_deref().or(self.no_room.as_deref())
     }
 
-    /// Why nobody could have the vote of this node if a primary failed now; `without_time`: in words that stay the same.
+    /// Why no node could get this node's vote if the primary failed now. `without_time` omits durations, so that the
+    /// text stays the same.
     pub(crate) fn why_no_vote(&self, now: Instant, without_time: bool) -> Option<Reason<NoVote>> {
         if self.no_votes().is_some() {
             return Some(Refusal::NotRecorded.into());
@@ -48,19 +49,20 @@ impl Peers {
         }
         let bound = voter.bound(now).filter(|bound| bound.kept && bound.holder != self.me);
         let kept = bound.map(|bound| Refusal::Kept { holder: bound.holder.to_string() });
-        // Who renews has the vote all the same, and for longer than that wait.
+        // A renewing holder has the vote anyway, and for longer than that wait lasts.
         let is_renewed = !self.pause.is_paused() && voter.bound(now).is_some_and(|bound| bound.holds);
         let why = voter.why_waits(now).filter(|_| !is_renewed).or(kept)?;
         Some(if without_time { why.without_time() } else { why }.into())
     }
 
-    /// The vote is still kept for a pause that is over: its holder has not heard of that, or this node could not tell how long it was off.
+    /// The vote, if it is still pinned for a timed pause that is over. Either its holder has not learned of the end, or
+    /// this node could not tell how long it was off.
     pub(crate) fn outlasts_pause(&self, now: Instant) -> Option<Bound<'_>> {
         let is_away = |holder: &str| holder != self.me && self.state_on(holder).is_none();
         self.bound(now).filter(|bound| bound.is_timed && !self.pause.is_paused() && is_away(bound.holder))
     }
 
-    /// The address in the file at which another tenure than this one is heard as the same node.
+    /// The configured address at which another daemon instance is currently heard under the node name in `hello`.
     pub(crate) fn twin_of(&self, now: Instant, settings: &Resource, hello: &Hello) -> Option<&Address> {
         let is_other =
             |peer: &&Peer| peer.node == hello.node && peer.life.zip(hello.life).is_some_and(|(its, new)| its != new);
@@ -68,18 +70,19 @@ impl Peers {
         heard.map(|peer| &peer.address).find(|address| settings.addresses().any(|known| known == *address))
     }
 
-    /// Why a node that has called was not heard.
+    /// Why a connection from `node` was rejected.
     pub(crate) fn why_turned_away(&self, node: &str) -> Option<&str> {
         self.turned_away.get(node).map(String::as_str)
     }
 
-    /// What a node said last of the resource on itself, and as what.
+    /// The role and the resource state that `node` last reported.
     pub(crate) fn state_on(&self, node: &str) -> Option<(Role, State)> {
         let peer = self.connected().filter(|peer| peer.node == node && peer.is_proven).max_by_key(|peer| peer.heard)?;
         Some((peer.role, peer.state))
     }
 
-    /// In which settings the files of others differ from that of this node. One that has fallen silent may have read another one since.
+    /// The settings in which the peers' configurations differ from this node's. Silent peers are skipped, because they
+    /// may have reloaded since.
     pub(crate) fn differences(&self, now: Instant, settings: &Resource) -> Vec<Difference> {
         let mut found = Vec::new();
         let mut seen = BTreeMap::new();
@@ -108,9 +111,9 @@ impl Peers {
         candidates.filter_map(|peer| peer.shared.as_ref()).any(differs)
     }
 
-    /// What each node that is connected to this one said of itself last.
+    /// The latest status of each connected peer.
     pub(crate) fn words(&self, now: Instant, settings: &Resource) -> BTreeMap<&str, Word> {
-        // One that has left the file stays connected for as long as it lives, and takes nothing over.
+        // A secondary that was removed from the configuration stays connected as long as it runs, but never takes over.
         let counts = |peer: &&Peer| peer.role != Role::Secondary || settings.nodes.contains(&peer.node);
         let mut latest: Vec<&Peer> = self.connected().filter(|peer| peer.is_proven).filter(counts).collect();
         latest.sort_by_key(|peer| peer.heard);
@@ -124,38 +127,39 @@ impl Peers {
         latest.into_iter().map(|peer| (peer.node.as_str(), word(peer))).collect()
     }
 
-    /// A primary that runs the resource, as it says. One that has fallen silent may not run it any more, and is not waited for.
+    /// A primary that currently reports running the resource. A silent one is ignored, because it may no longer run it.
     pub(crate) fn runs_on_now(&self, now: Instant, settings: &Resource) -> Option<&str> {
         let runs = self.connected().filter(|peer| peer.runs() && peer.is_current(now, settings));
         runs.max_by_key(|peer| peer.heard).map(|peer| peer.node.as_str())
     }
 
-    /// The nodes that have said that they know of the pause, or of its end, that is known here.
+    /// The peers that have reported the same pause state as this node has.
     pub(crate) fn know_of_pause(&self) -> impl Iterator<Item = &str> {
         let knows = |peer: &&Peer| peer.pause.as_ref().is_some_and(|pause| pause.is(self.pause.pause()));
         self.connected().filter(knows).map(|peer| peer.node.as_str())
     }
 
-    /// Whether a node has connected within this time.
+    /// Whether `node` has connected within the last `span`.
     pub(crate) fn has_just_come(&self, now: Instant, node: &str, span: Duration) -> bool {
         self.connected().any(|peer| peer.node == node && now.since(peer.since) < span)
     }
 
-    /// A primary, and how many votes are kept for it.
+    /// A connected primary, and the number of votes pinned to it.
     pub(crate) fn kept_for(&self) -> Option<(&str, u32)> {
         let primaries = self.connected().filter(|peer| peer.is_proven && peer.role == Role::Primary);
         let best = primaries.max_by_key(|peer| (peer.votes_kept, peer.is_holder, peer.heard))?;
         Some((&best.node, best.votes_kept))
     }
 
-    /// The vote of this node is kept for itself, for longer than any `hold`; the highest epoch that it has seen.
+    /// If this node's vote is pinned to itself, or bound to itself for longer than `hold` allows, returns the highest
+    /// epoch that it has seen.
     pub(crate) fn kept_for_me(&self, now: Instant, hold: Duration) -> Option<u64> {
         let bound = self.bound(now)?;
         ((bound.kept || bound.left > with_drift(hold)) && bound.holder == self.me)
             .then(|| self.voter.as_ref().map_or(0, Voter::highest))
     }
 
-    /// A primary that runs the resource, as it said last.
+    /// A primary whose last report was that it runs the resource, however old that report is.
     pub(crate) fn runs_on(&self) -> Option<&str> {
         self.connected().find(|peer| peer.runs()).map(|peer| peer.node.as_str())
     }

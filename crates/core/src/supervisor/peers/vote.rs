@@ -1,4 +1,4 @@
-//! Who gets the vote of this node, and when it is free again.
+//! Grants and frees this node's vote.
 
 use alloc::borrow::Cow;
 use alloc::string::ToString;
@@ -16,11 +16,12 @@ use crate::supervisor::context::Context;
 use crate::time::Instant;
 use crate::types::State;
 
-/// Answers that may wait for a record to be written. Each is of a node that waits for it, so there are never more than nodes have connections.
+/// The maximum number of vote replies that wait for a record to be written. Each has a waiting requester, so there are
+/// never more than there are connections.
 const MAX_OWED: usize = 256;
 
-/// Where a node must be off before another one starts the resource, the others keep their votes for it, though it does not know. Its own ends with its lease:
-/// when it has been off, nobody tells it.
+/// Pins the vote for another node without its knowledge, if a node must be fenced before another may start the
+/// resource. A node's vote for itself is not pinned this way, because nothing would tell it that it has been fenced.
 fn kept_as_required<'a>(settings: &Resource, ask: &'a Ask, me: &str) -> Cow<'a, Ask> {
     if keeps_votes(settings) && ask.node != me {
         Cow::Owned(Ask { kept: true, kept_for: None, ..ask.clone() })
@@ -29,13 +30,14 @@ fn kept_as_required<'a>(settings: &Resource, ask: &'a Ask, me: &str) -> Cow<'a, 
     }
 }
 
-/// Whether the vote is kept for a node until that gives it back or is fenced. That it says that it runs nothing does not free it.
+/// Whether the vote is pinned to `node` until that node releases it or is fenced. A report that the node runs nothing
+/// does not free the vote.
 pub(super) fn is_kept_for(now: Instant, settings: &Resource, voter: Option<&Voter>, node: &str) -> bool {
     keeps_votes(settings)
         && voter.and_then(|voter| voter.bound(now)).is_some_and(|bound| bound.kept && bound.holder == node)
 }
 
-/// The verdict on a question that was asked before, if the vote is given as it was then, with nothing to be written.
+/// The reply to a repeated vote request, if the vote is granted again and nothing has to be written.
 pub(super) fn again(now: Instant, settings: &Resource, voter: &mut Voter, ask: &Ask, me: &str) -> Option<Verdict> {
     let Step { verdict, record: None, afterwards: None } = voter.on_ask(now, &kept_as_required(settings, ask, me))
     else {
@@ -45,19 +47,20 @@ pub(super) fn again(now: Instant, settings: &Resource, voter: &mut Voter, ask: &
 }
 
 impl Peers {
-    /// A question of this node that is repeated at each heartbeat: whether the vote is given as it was the last time, with
-    /// nothing to be written.
+    /// Renews this node's own vote for a request that is repeated at each heartbeat. Returns whether it is granted
+    /// again with nothing to write.
     pub(crate) fn vote_again(&mut self, now: Instant, settings: &Resource, ask: &Ask) -> bool {
         let Some(voter) = self.voter.as_mut().filter(|voter| voter.bound(now).is_some()) else { return false };
         again(now, settings, voter, ask, &self.me).is_some()
     }
 
-    /// Somebody asks for the vote of this node.
+    /// Handles a request for this node's vote.
     pub(crate) fn on_ask(&mut self, cx: &mut Context<'_>, settings: &Resource, to: Asker, ask: &Ask, here: Here) {
         self.note_expired(cx, settings);
         let refuse =
             |highest, why| (Verdict { round: ask.round, highest, refused: Some(why), kept: false }, None, None);
-        // What runs by the word of an operator has no votes that would keep another node from starting it.
+        // Refuse a new lease while another node runs the resource. A forced primary has no votes that would prevent a
+        // second start.
         let starts = |peer: &&Peer| peer.runs() || (peer.is_holder && peer.state == State::Starting);
         let minds = |peer: &&Peer| peer.node != ask.node && starts(peer) && peer.is_current(cx.now, settings);
         let is_new = ask.kind != Kind::Renew;
@@ -65,7 +68,7 @@ impl Peers {
         let runs_on = self.connected().find(minds).map(|peer| &peer.node).or(runs_here.then_some(&self.me));
         let runs_on = runs_on.filter(|_| is_new).cloned();
         let (verdict, record, afterwards) = match &mut self.voter {
-            // The record is being read.
+            // The vote record is still being read.
             None => refuse(0, Refusal::Waits { left: settings.heartbeat_interval }),
             Some(voter) if self.is_leaving && voter.bound(cx.now).is_none() => {
                 refuse(voter.highest(), Refusal::Leaving)
@@ -82,7 +85,7 @@ impl Peers {
         if verdict.refused.is_none() {
             self.fence.voted(&ask.node, ask.epoch, ask.hold);
         }
-        // To read the record takes a moment after each start.
+        // Do not log refusals during the moment after startup in which the record is read.
         if self.voter.is_some() || self.has_looked() {
             self.tell_verdict(cx, settings, &ask.node, verdict.refused.as_ref());
         }
@@ -100,7 +103,7 @@ impl Peers {
         }
     }
 
-    /// Tells once of each reason why somebody does not get the vote.
+    /// Logs a refusal, once for each node and reason.
     fn tell_verdict(&mut self, cx: &mut Context<'_>, settings: &Resource, to: &str, refused: Option<&Refusal>) {
         let Some(why) = refused else {
             self.told_refusals.remove(to);
@@ -111,14 +114,14 @@ impl Peers {
         }
     }
 
-    /// Tells that the vote is free, if it was told that it is given.
+    /// Logs that the vote is free, if it was logged as given.
     fn tell_freed(&mut self, cx: &mut Context<'_>, settings: &Resource, why: VoteEnd) {
         if let Some((holder, epoch)) = self.told_vote.take() {
             cx.event(settings, Event::VoteFreed { holder, epoch, why });
         }
     }
 
-    /// Tells of a vote whose time is over, as soon as anything happens after that.
+    /// Logs an expired vote, at the first input after its expiry.
     pub(crate) fn note_expired(&mut self, cx: &mut Context<'_>, settings: &Resource) {
         if self.told_vote.is_some() && self.bound(cx.now).is_none() {
             self.tell_freed(cx, settings, VoteEnd::Expired);
@@ -126,21 +129,21 @@ impl Peers {
     }
 
     fn owe(&mut self, id: u64, to: Asker, verdict: Verdict) {
-        // Who is dropped asks again.
+        // A requester whose reply is dropped asks again.
         if self.owed.len() == MAX_OWED {
             self.owed.remove(0);
         }
         self.owed.push(Owed { id, to, verdict });
     }
 
-    /// The vote of somebody comes back: of another node, or of a tenure here.
+    /// Handles a release of the vote, by a peer or by a local role machine.
     pub(crate) fn on_release(&mut self, cx: &mut Context<'_>, settings: &Resource, release: &Release) {
         self.fence.freed(&release.node, release.epoch);
         let record = self.voter.as_mut().and_then(|voter| voter.on_release(cx.now, release));
         self.note_released(cx, settings, record);
     }
 
-    /// Somebody else has heard that a node gave its lease back.
+    /// Handles a relayed release: a third node has heard that `node` released its lease.
     pub(super) fn on_given_back(&mut self, cx: &mut Context<'_>, settings: &Resource, node: &str, epoch: u64) {
         let record = self.voter.as_mut().and_then(|voter| voter.on_given_back(cx.now, node, epoch));
         if record.is_some() {
@@ -156,14 +159,14 @@ impl Peers {
         }
     }
 
-    /// Another node says that one is off for certain. It says so until everybody has heard it.
+    /// Handles a peer's report that `node` has been fenced. The peer repeats it until all nodes have received it.
     pub(super) fn on_fenced(&mut self, cx: &mut Context<'_>, settings: &Resource, node: &str, epoch: u64) {
         if node != self.me && self.free_fenced(cx, settings, node, epoch) {
             cx.event(settings, Event::Fenced { node: node.to_string() });
         }
     }
 
-    /// A node that is off has no vote of this one any more; says whether it had it.
+    /// Frees this node's vote from a fenced node. Returns whether that node had the vote.
     pub(crate) fn free_fenced(&mut self, cx: &mut Context<'_>, settings: &Resource, node: &str, epoch: u64) -> bool {
         let was_missed = self.fence.freed(node, epoch);
         let record = self.voter.as_mut().and_then(|voter| voter.on_fenced(cx.now, node, epoch));
@@ -177,7 +180,7 @@ impl Peers {
 
     pub(super) fn give(&mut self, cx: &mut Context<'_>, settings: &Resource, to: Asker, verdict: Verdict, here: Here) {
         match to {
-            // It may have gone while the record was written.
+            // The session may have closed while the record was being written.
             Asker::Peer { conn, .. } if !self.sessions.contains_key(&conn) => {}
             Asker::Peer { conn, seq } => self.answer(cx, conn, settings, seq, Some(verdict), here),
             Asker::Worker(id) => self.own_verdicts.push((id, verdict)),

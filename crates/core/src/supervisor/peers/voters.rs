@@ -1,4 +1,4 @@
-//! Which nodes vote: whether others have the same, and whether a change of them is safe.
+//! Membership: whether the peers have the same voter set, and whether a change of that set is safe.
 
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
@@ -14,7 +14,7 @@ use crate::supervisor::context::Context;
 use crate::tenure::Members;
 use crate::wire::peer::Hello;
 
-/// Why one of two nodes cannot become the only one.
+/// Why one of two nodes cannot become the only node.
 fn why_not_alone(now: &Voters, new: &Voters, other: &str) -> String {
     alloc::format!(
         "its nodes are {now} and would be {new}, but {other} has not been seen to end, and could go on alone as well. Next: stop hastmon on {other} while \
@@ -22,13 +22,13 @@ fn why_not_alone(now: &Voters, new: &Voters, other: &str) -> String {
     )
 }
 
-/// The nodes in reach, each with the digest of the voters that it has in force.
+/// The reachable peers, each with the digest of its active voter set.
 fn in_force(members: &Members) -> Vec<(&str, u64)> {
     members.answers().map(|(node, heard)| (node, heard.in_force)).collect()
 }
 
 impl Peers {
-    /// Tells once of each node whose configuration has other voters.
+    /// Logs a peer whose configuration has other voters, once per differing set.
     pub(super) fn tell_voters(&mut self, cx: &mut Context<'_>, settings: &Resource, hello: &Hello, here: &Voters) {
         if hello.voters == *here {
             self.told_voters.remove(&hello.node);
@@ -39,11 +39,11 @@ impl Peers {
         }
     }
 
-    /// Why the nodes of the resource cannot change to `new` now; `None`: they can. Any majority of neighbouring sets has a node in common with any
-    /// majority of the other, but for sets two steps apart that is not so.
+    /// Why the voter set cannot change to `new` now; `None` if it can. Quorums of neighbouring sets always share a
+    /// node, but quorums of sets two steps apart may not.
     ///
-    /// `lease` says what other nodes have in force. What they have configured alone does not count: as long as their vote is bound, they go by the voters
-    /// of before.
+    /// `lease` provides the peers' active sets. Their configured sets alone do not count, because a peer uses its
+    /// previous set as long as its vote is bound.
     pub(crate) fn why_not_change(&self, new: &Voters, lease: Option<&Members>) -> Option<String> {
         let now = self.voters_before(new)?;
         if let Some(other) = (Change { now, new }).left_out_of_two() {
@@ -58,7 +58,7 @@ impl Peers {
             return Some(why);
         }
         let why = self.why_not_step(now, new, in_force)?;
-        // Of two nodes the lease goes on without a majority, on which no change can be built.
+        // With two nodes, the lease can continue without a quorum, but a change cannot be based on that.
         let off = self.fence.off().filter(|off| is_pair(now.len()) && now.contains(off));
         let next = if let Some(off) = off {
             alloc::format!(
@@ -73,38 +73,38 @@ impl Peers {
         Some(alloc::format!("{why}. Next: {next}"))
     }
 
-    /// Whether the daemon of the other one of two has ended, and with it all that it has heard of this node. The next one there gets no answer from here,
-    /// so it has nobody turned off, and takes no step of its own.
+    /// With two nodes: whether the peer's daemon has ended, and with it all its knowledge of this node. Its next daemon
+    /// gets no reply from here, so it fences no node and makes no membership step of its own.
     fn is_off(&self, other: &str, now: &Voters) -> bool {
         self.fence.off() == Some(other) && self.voter.as_ref().is_some_and(|voter| voter.voters() == now)
     }
 
-    /// The voters from which a change to `new` would begin; `None`: it is no change.
+    /// The voter set from which a change to `new` would start; `None` if `new` is no change.
     fn voters_before(&self, new: &Voters) -> Option<&Voters> {
         let voter = self.voter.as_ref()?;
         if new == voter.configured() {
             return None;
         }
-        // Those of before the start, when nobody has agreed to the configured ones yet.
+        // Use the set from before the start while the configured set has not been agreed yet.
         Some(if voter.unproven().is_some() { voter.voters() } else { voter.configured() })
     }
 
-    /// Whether a node is known to have these voters in force, or the next ones: who has those has seen a majority with the present ones, or has none
-    /// older. Whoever comes late follows.
+    /// Whether `node` is known to have activated the current set or the next one. A node with the next set has seen a
+    /// quorum with the current set, or has no older set. Nodes that come late follow.
     fn is_known(&self, node: &str, (now, new): (&Voters, &Voters), in_force: &[(&str, u64)]) -> bool {
         self.all_in_force(in_force).any(|known| known == (node, now.digest()) || known == (node, new.digest()))
     }
 
-    /// What is in force on other nodes, and on this one.
+    /// The active voter sets of the peers and of this node.
     fn all_in_force<'a>(&'a self, elsewhere: &'a [(&str, u64)]) -> impl Iterator<Item = (&'a str, u64)> {
         let here = (self.me.as_str(), self.voter.as_ref().map_or(0, Voter::in_force));
         elsewhere.iter().copied().chain([here])
     }
 
-    /// What an administrator does about nodes that have not been seen with the present voters.
+    /// Advice for the administrator about nodes that have not been seen with the current voter set.
     fn before_a_change(&self, now: &Voters, new: &Voters, in_force: &[(&str, u64)]) -> String {
         let unknown: Vec<&str> = now.iter().filter(|node| !self.is_known(node, (now, new), in_force)).collect();
-        // It has read that file, or the next one, and takes it into force when its vote is free.
+        // Such a node has loaded the current or the next configuration, and activates it when its vote is free.
         let has_file = |node: &str| self.has_file(node, now) || self.has_file(node, new);
         let is_there = |node: &str| has_file(node) || in_force.iter().any(|(known, _)| *known == node);
         let names = |is: &dyn Fn(&str) -> bool| unknown.iter().copied().filter(|node| is(node)).collect::<Vec<_>>();
@@ -143,13 +143,13 @@ impl Peers {
         })
     }
 
-    /// Why a node more would leave too few of them: one that is missing now would be missed by more votes.
+    /// Why adding a node would lose the quorum: more votes would be needed while some nodes are missing.
     fn why_no_majority_then(&self, now: &Voters, new: &Voters, in_force: &[(&str, u64)]) -> Option<String> {
         let (there, away): (Vec<&str>, Vec<&str>) =
             now.iter().partition(|node| self.is_known(node, (now, new), in_force));
-        // Where there is no majority now, that is said.
+        // If there is no quorum even now, that is reported instead.
         let is_lost = there.len() >= now.majority() && there.len() < new.majority();
-        // Where another node goes by the new ones already, only this step makes a majority of them.
+        // If another node has already activated the new set, only this step can give that set a quorum.
         let is_begun = self.in_force_at(new, in_force) > 0;
         (is_lost && !is_begun && new.len() > now.len() && !away.is_empty()).then(|| {
             let away = away.join(" and ");
@@ -162,27 +162,28 @@ impl Peers {
         })
     }
 
-    /// How many of these voters have them in their files, or in force. One that stands alone with a node in its file has a typing error there, or is the
-    /// first to have the new file: the others count on its vote by the voters of before.
+    /// How many of `voters` have that set configured or active. A node that alone has a set either has a typo in it or
+    /// is the first with the new configuration. The others still rely on its vote under the previous set.
     fn have_file(&self, voters: &Voters, in_force: &[(&str, u64)]) -> usize {
         let has_in_force = |node: &str| self.all_in_force(in_force).any(|known| known == (node, voters.digest()));
         voters.iter().filter(|node| self.has_file(node, voters) || has_in_force(node)).count()
     }
 
-    /// Whether a node has said that its file has these voters. This node has read its own.
+    /// Whether `node` has reported that its configuration has these voters. Always true for this node.
     fn has_file(&self, node: &str, voters: &Voters) -> bool {
         node == self.me
             || self.connected().any(|peer| peer.is_proven && peer.node == node && peer.voters == voters.digest())
     }
 
-    /// Two nodes count here, the file has more, and it is not known that the other one has them.
+    /// Whether two voters are active, the configuration has more, and the peer is not known to have that configuration.
     pub(crate) fn waits_for_the_other(&self) -> bool {
         self.voter
             .as_ref()
             .is_some_and(|voter| voter.unproven().is_some_and(|goal| outgrows_pair(voter.voters().len(), goal.len())))
     }
 
-    /// Why two nodes cannot become these: the other one may go on alone as long as its file has two.
+    /// Why a set of two nodes cannot change to `goal`. The peer may continue alone as long as its configuration has two
+    /// nodes.
     fn why_stay_two(&self, now: &Voters, goal: &Voters) -> Option<String> {
         if let Some(other) = (Change { now, new: goal }).left_out_of_two() {
             return Some(alloc::format!(
@@ -199,15 +200,15 @@ impl Peers {
         ))
     }
 
-    /// How many of these voters are known to have them in force.
+    /// How many of `voters` are known to have activated that set.
     fn in_force_at(&self, voters: &Voters, in_force: &[(&str, u64)]) -> usize {
         let has_them = |(node, digest): &(&str, u64)| voters.contains(node) && *digest == voters.digest();
         self.all_in_force(in_force).filter(has_them).count()
     }
 
-    /// Whether the voters of the configuration with which this node has started may come into force now, or the next of the steps to them: when a majority of
-    /// them has that configuration. Where a majority has them in force already, any other majority has one of those nodes in it: this one may follow at
-    /// once.
+    /// Activates the voter set that this node was started with, or the next step towards it, once a quorum of that set
+    /// has the same configuration. If a quorum has already activated the set, every other quorum includes one of those
+    /// nodes, so this node follows at once.
     pub(crate) fn mind_voters(&mut self, cx: &mut Context<'_>, settings: &Resource, lease: &Members) {
         let Some((voter, goal)) = self.voter.as_ref().and_then(|voter| Some((voter, voter.unproven()?))) else {
             return;

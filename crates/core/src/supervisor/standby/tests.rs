@@ -1,4 +1,5 @@
-//! What a secondary promises: heartbeat 1 s, lease 3 s, stop 1 s; nodes a (here), b, which is primary and runs it, and c, a watchdog.
+//! Tests of a secondary's takeover outlook. Heartbeat 1 s, lease 3 s, stop 1 s; nodes a (this one), b (the running
+//! primary) and c (a witness).
 
 use super::*;
 use crate::daemon::Loss;
@@ -11,7 +12,7 @@ use crate::testing::{DaemonBench, RESOURCE, s};
 use crate::wire::peer::Heard;
 use crate::wire::request::Request;
 
-/// All is well.
+/// A secondary in a healthy cluster, and the connection from its primary.
 fn healthy() -> (DaemonBench, ConnId) {
     let mut bench = DaemonBench::with_lease("", "");
     bench.set_role(Role::Secondary);
@@ -25,7 +26,7 @@ fn says(bench: &DaemonBench) -> String {
     bench.line("standby").unwrap()
 }
 
-/// What the others hear of this node with the next answer.
+/// The readiness that this node sends in its next reply.
 fn told(bench: &mut DaemonBench, conn: ConnId) -> Unfit {
     bench.take();
     bench.beat(conn, 9, State::Run, None);
@@ -43,7 +44,7 @@ fn a_healthy_standby_says_how_soon_and_the_others_hear_of_nothing() {
     assert_eq!(told(&mut bench, b), Unfit::default());
 }
 
-/// A copy of a database may lag behind.
+/// For example, a database replica may lag behind.
 #[test]
 fn a_standby_whose_script_says_that_it_is_not_ready_takes_nothing_over_until_it_is() {
     let (mut bench, b) = healthy();
@@ -77,13 +78,13 @@ fn the_vote_of_the_primary_does_not_count_for_who_replaces_it() {
 #[test]
 fn a_standby_with_another_secret_tells_the_others_so() {
     let (mut bench, _) = healthy();
-    // The connections by the key of before stay in use.
+    // The connections that use the previous key stay open.
     bench.others.turns_away = Some(Loss::Unwelcome("the keys differ".to_string()));
     bench.reload(lease_config(&["b", "c"], "", "secret \"another one\""));
     let b = bench.peer("b", Role::Primary, 100, State::Run);
     let told = told(&mut bench, b).takeover.map(|why| why.to_string());
     assert_eq!(told.as_deref(), Some("1 of 3 votes in reach without b, needs 2 (c: the keys differ)"));
-    // Why a node is off its neighbours see for themselves.
+    // The reason for an unreachable node is omitted, because the other nodes see it themselves.
     let (mut bench, _) = healthy();
     bench.lose("c", "connection refused");
     bench.wait(s(1));
@@ -119,7 +120,7 @@ fn one_of_two_hosts_that_cannot_have_the_other_one_fenced_promises_nothing() {
     bench.beat(b, 2, State::Run, Some(DaemonBench::ask_of("b", Kind::Renew, 3)));
     bench.on("b", |b| b.is(Role::Primary, State::Run));
     assert_eq!(says(&bench), "would take over in about 10.0 s");
-    // Somebody looks while it is being turned off.
+    // The status is queried while the peer is about to be fenced.
     bench.now = bench.now + s(4);
     assert_eq!(says(&bench), "would take over in about 6.0 s");
 }

@@ -7,7 +7,7 @@ use crate::wire::peer::Said;
 use crate::wire::request::Request;
 
 fn primary() -> DaemonBench {
-    // Its `stop` ends when the test says so.
+    // `stop` hangs until the test releases it.
     DaemonBench::with_lease("", "stop_timeout 2").in_role(Role::Primary).hanging(Hook::Stop)
 }
 
@@ -23,7 +23,7 @@ fn refused(bench: &DaemonBench, conn: ConnId) -> String {
     reply(bench, conn).unwrap().outcome.unwrap_err()
 }
 
-/// The worker has stopped the resource and released the lease for `b`.
+/// Lets the worker stop the resource and release the lease for `b`.
 fn handed_over(bench: &mut DaemonBench) {
     bench.wait(s(1));
     bench.go_on();
@@ -84,7 +84,7 @@ fn what_cannot_be_is_refused_with_the_reason() {
     bench.lose("b", "no answer");
     bench.wait(s(1));
     assert_eq!(refused(&bench, first), "b is not connected");
-    // The next one may be asked for.
+    // A new switchover can be requested now.
     bench.on("b", |b| b.is_mute = false);
     bench.regain("b");
     ask(&mut bench, Some("b"));
@@ -98,7 +98,7 @@ fn a_refusal_where_nothing_ran_tells_of_no_step() {
     let conn = ask(&mut bench, None);
     bench.wait(s(1));
     assert_eq!(reply(&bench, conn).unwrap().steps, []);
-    // The same where it is to come from a node that does not run it.
+    // The same applies to a switchover from a node that does not run the resource.
     let (mut bench, b) = served_by_b();
     bench.beat(b, 2, State::Stopped, Some(DaemonBench::ask_of("b", crate::lease::Kind::Renew, 1)));
     let conn = ask(&mut bench, Some("a"));
@@ -146,7 +146,7 @@ fn the_way_back_is_open_until_it_runs_there_though_an_operator_has_to_take_over(
         bench.beat(b, 2, state, None);
         bench.heard(b).pop().unwrap().unfit.takeover
     };
-    // Else `b` would try on for ever.
+    // Otherwise `b` would retry its start forever.
     assert_eq!(told_by(State::Starting), None);
     assert_eq!(told_by(State::Run), Some("auto_takeover is off, an operator has to".into()));
 }
@@ -203,7 +203,7 @@ fn nobody_waits_for_ever() {
     let conn = ask(&mut bench, Some("b"));
     handed_over(&mut bench);
     bench.lose("b c", "no answer");
-    // stop 2 s, start 60 s, two status of 5 s, and some patience.
+    // Stop 2 s, start 60 s, two status runs of 5 s, and the margin.
     bench.wait(s(80));
     assert_eq!(reply(&bench, conn), None);
     bench.wait(s(2));
@@ -212,7 +212,7 @@ fn nobody_waits_for_ever() {
     assert!(why.contains("after 81s") || why.contains("after 80s") || why.contains("after 82s"), "{why}");
 }
 
-/// A secondary, and `b` runs the resource under the lease.
+/// A secondary whose primary `b` runs the resource under the lease.
 fn served_by_b() -> (DaemonBench, ConnId) {
     let mut bench = DaemonBench::with_lease("", "");
     bench.set_role(Role::Secondary);
@@ -228,7 +228,7 @@ fn release_of_b(epoch: u64) -> Said {
     Said::Release(crate::lease::Release { node, epoch, successor, reserve: s(2), was_held: true })
 }
 
-/// `b` has given it to this node, which has won.
+/// Lets `b` release the lease for this node, which then wins it.
 fn won_from_b(bench: &mut DaemonBench, b: ConnId) {
     bench.wait(s(1));
     bench.beat(b, 3, State::Stopped, None);
@@ -293,7 +293,7 @@ fn a_node_that_is_not_ready_does_not_ask_for_itself() {
     assert_eq!(refused(&bench, conn), "b does not hand it over: no");
 }
 
-/// Why the last answer to a beat says that the resource is not handed over.
+/// The handover refusal in the reply to the next heartbeat, if any.
 fn no_fetch(bench: &mut DaemonBench, conn: ConnId, seq: u64) -> Option<String> {
     bench.take();
     bench.beat(conn, seq, State::Stopped, None);
@@ -327,7 +327,7 @@ fn pause(bench: &mut DaemonBench) {
     bench.take();
 }
 
-/// It says who has paused it and what ends that.
+/// Whether the message says who paused the resource and how to resume it.
 fn names_the_pause(why: &str) -> bool {
     why.starts_with("r is paused by root on a since ") && why.ends_with("; hastmonctl resume r first")
 }

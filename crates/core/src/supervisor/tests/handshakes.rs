@@ -1,4 +1,4 @@
-//! How a primary of hastmon 0.3 connects.
+//! Tests of the handshake of a hastmon 0.3 primary.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! What new settings change for one resource.
+//! Tests of how new settings affect one resource.
 
 use super::*;
 use crate::hooks::Hook;
@@ -51,7 +51,7 @@ fn a_new_script_ends_the_worker_with_the_old_one_and_starts_it_with_the_new_one(
         let mut bench = DaemonBench::new("").hanging(Hook::Status).in_role(role);
         bench.reload(config("exec /other"));
         assert_eq!(bench.decided(), [Event::Reconfigured { restart: true, after_pause: false }, changed()]);
-        // The next worker has another script, which does not find what this one may leave.
+        // The next worker has another script, which would not detect what this one leaves running.
         bench.go_on();
         assert_eq!(bench.calls(Hook::Stop), usize::from(role != Role::Watchdog));
         bench.worker_ends();

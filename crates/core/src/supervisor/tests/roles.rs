@@ -1,4 +1,4 @@
-//! Which role a resource has, and what a change of it starts and ends.
+//! Tests of a resource's role, and of the workers that a role change starts and stops.
 
 use super::*;
 use crate::hooks::Hook;
@@ -30,7 +30,7 @@ fn the_worker_of_the_old_role_ends_before_the_new_one_starts() {
         let mut bench = DaemonBench::new("").hanging(Hook::Status).in_role(old);
         bench.set_role(new);
         assert_eq!((bench.role(), bench.started().len()), (new, 0), "{old} {new}");
-        // After a secondary, nobody but a primary looks for what it could not stop.
+        // After a secondary, only a primary would detect a resource that it failed to stop.
         let leaves = old == Role::Secondary && new != Role::Primary;
         bench.go_on();
         assert_eq!(bench.calls(Hook::Stop), usize::from(leaves || old == Role::Primary), "{old} {new}");

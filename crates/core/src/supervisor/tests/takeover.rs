@@ -1,4 +1,4 @@
-//! When complaints make a secondary take over.
+//! Tests of when complaints make a secondary take over.
 
 use super::*;
 use crate::daemon::Loss;
@@ -71,7 +71,7 @@ fn complaints_that_came_long_before_the_connection_broke_do_not_count() {
         bench.wait(s(1));
     }
     breaks(&mut bench, link);
-    // Of those before, only that of the last heartbeat counts.
+    // Of the earlier complaints, only the one from the last heartbeat counts.
     complain(&mut bench, 2);
     assert_eq!(bench.role(), Role::Secondary);
     complain(&mut bench, 1);
@@ -155,7 +155,7 @@ fn an_operator_ends_the_hold_off() {
 
 #[test]
 fn who_gave_up_for_another_reason_does_not_hold_off() {
-    // Nobody hears it, or a better primary does.
+    // The cases: no peer is reachable, or a preferred primary refuses this node.
     for why in [Loss::Failed, Loss::Refused] {
         let mut bench = DaemonBench::new("lease 10");
         bench.on("b c", |other| other.away = Some(why("no".to_string())));
@@ -183,7 +183,8 @@ fn complaints_from_before_it_was_secondary_do_not_count() {
 
 #[test]
 fn who_has_yielded_to_an_equal_holds_off_for_a_while_that_is_left_to_chance() {
-    // The bench throws the number of the connection: 5, the fifth of eight. Before that come complaint_count and one heartbeats.
+    // The test bench uses the connection number as its random value: 5 of 8. That many heartbeats are added to
+    // `complaint_count` + 1.
     let mut bench = daemon_after(Role::Secondary, Role::Primary);
     while bench.handshake(B, 101) != ConnId(4) {}
     bench.handshake(B, 100);
@@ -194,7 +195,7 @@ fn who_has_yielded_to_an_equal_holds_off_for_a_while_that_is_left_to_chance() {
     bench.wait(ms(1));
     complain(&mut bench, 1);
     assert_eq!(bench.role(), Role::Primary);
-    // A better one needs no dice: it will not yield in turn.
+    // After yielding to a better priority there is no random delay, because that node will not yield back.
     let mut bench = daemon_after(Role::Secondary, Role::Primary);
     bench.handshake(B, 99);
     bench.worker_ends();

@@ -1,4 +1,4 @@
-//! What follows when a worker ends, hangs or cannot be started.
+//! Tests of workers that exit, hang or cannot be started.
 
 use super::*;
 use crate::guardian::{Account, Deed};
@@ -41,10 +41,10 @@ fn one_that_ends_at_once_again_and_again_does_not_fill_the_log() {
     };
     let (ends, ..) = ends_within(Role::Secondary);
     assert!((15..40).contains(&ends), "{ends}");
-    // What runs must be stopped before the lease is over, whatever that takes.
+    // While the lease is valid, restarts stay fast, because the resource must be stopped before it ends.
     let (_, early, longest) = ends_within(Role::Primary);
     assert!(early >= 9, "{early}");
-    // Nor does it wait for long afterwards: another node may run it, too.
+    // The delay also stays short afterwards, because another node may be running the resource.
     assert!(longest <= s(1) + ms(50), "{longest:?}");
 }
 
@@ -124,7 +124,7 @@ fn what_a_dead_primary_has_left_running_is_stopped_when_no_other_worker_will() {
         bench.take();
         bench.set_role(role);
         let [(_, cleaner)] = &bench.started()[..] else { panic!("{:?}", bench.actions) };
-        // A secondary never starts it, and one that is told to leave stops what it is not sure of.
+        // A secondary never starts the resource, and stops it on exit unless it is known to be stopped.
         assert_eq!((cleaner.role, cleaner.changed_from()), (Role::Secondary, None));
         assert!(bench.has_left() && !bench.runs());
         bench.take();
@@ -196,7 +196,7 @@ fn the_last_worker_is_one_of_three_only_while_the_daemon_or_the_resource_goes() 
     assert_eq!(bench.started().last().unwrap().1.role, Role::Init);
 }
 
-/// A primary whose `stop` has failed for the last time, in a role in which nobody looks after the resource.
+/// A former primary whose last `stop` attempt has failed, now in a role that does not supervise the resource.
 fn not_stopped(role: Role) -> DaemonBench {
     let mut bench = daemon(Role::Primary);
     bench.fails(Hook::Stop);

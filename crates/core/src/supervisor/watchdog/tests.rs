@@ -1,4 +1,4 @@
-//! When a watchdog with the lease complains: heartbeat 1 s, complaint_count 3.
+//! Tests of when a witness complains in lease mode: heartbeat 1 s, complaint_count 3.
 
 use alloc::string::ToString;
 use alloc::vec::Vec;
@@ -11,7 +11,7 @@ use crate::time::Duration;
 use crate::types::State;
 use crate::wire::peer::Said;
 
-/// Its worker has just begun.
+/// A witness whose worker has just started.
 fn watchdog(inside: &str) -> DaemonBench {
     let mut bench = DaemonBench::with_lease("", inside);
     bench.set_role(Role::Watchdog);
@@ -23,7 +23,7 @@ fn count(bench: &DaemonBench) -> u32 {
     bench.daemon.resources()[0].complaints(bench.now)
 }
 
-/// The complaints that `c` has heard since the last look, with the time since `since`.
+/// The times, relative to `since`, of the complaints sent to `c` since the last `take`.
 fn complaints(bench: &DaemonBench, since: Instant) -> Vec<Duration> {
     let all =
         bench.others.sent.iter().filter(|sent| sent.to == "c" && sent.said == Said::Complaint { released: false });
@@ -114,7 +114,7 @@ fn what_waits_for_its_turn_on_some_node_is_not_complained_of_for_as_long_as_a_co
     assert_eq!(count(&bench), 0);
     wait(&mut bench, 4, true);
     assert!(count(&bench) >= 3, "{}", count(&bench));
-    // A new wait, of a resource that is started at last.
+    // A new wait begins, and suppresses the complaints again.
     wait(&mut bench, 1, false);
     bench.take();
     let since = bench.now;

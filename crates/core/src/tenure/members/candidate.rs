@@ -1,4 +1,4 @@
-//! A node that wants the lease: when it asks for votes, and what follows from the verdicts.
+//! The election: when a node that wants the lease requests votes, and how it reacts to the replies.
 
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
@@ -16,15 +16,17 @@ use crate::time::{Duration, Instant};
 use crate::types::Role;
 use crate::wire::peer::Heard;
 
-/// Who has heard that votes are free asks again after this part of a heartbeat at the earliest: about the time of an answer.
+/// After learning that votes are free, a candidate waits at least the heartbeat interval divided by this number before
+/// it retries. That is about one round trip.
 const LEAST_PAUSE_PARTS: u32 = 256;
-/// A primary that has taken over what runs asks again after this part of a heartbeat.
+/// A primary that has inherited a running resource retries after the heartbeat interval divided by this number.
 pub(super) const HASTE_PARTS: u32 = 4;
-/// Steps among which a candidate that has lost chooses at random, so that two of them do not split the votes again and again.
+/// A candidate that has lost delays its retry by a random number of steps below this limit, so that two candidates do
+/// not split the votes repeatedly.
 const RANDOM_STEPS: u32 = 8;
 
 impl Members {
-    /// Stands for the lease until `until`, unless it does already.
+    /// Campaigns for the lease until `until`, or extends a running campaign. Does nothing if this node holds the lease.
     pub(crate) fn stand(&mut self, now: Instant, base: &Base, until: Instant) {
         if self.claim.holds(now) {
             return;
@@ -35,7 +37,7 @@ impl Members {
         candidacy.until = candidacy.until.max(until);
     }
 
-    /// The lease was given back: what was heard of votes before does not count.
+    /// Records that the lease was released, so that earlier reports of bound votes no longer count.
     pub(crate) fn note_released(&mut self, now: Instant, base: &Base) {
         let in_turn = now + base.heartbeat() / STEP_PARTS * self.rank(base);
         if let Some(candidacy) = &mut self.candidacy {
@@ -43,24 +45,24 @@ impl Members {
         }
     }
 
-    /// A candidate need not wait any longer for votes that were bound.
+    /// Lets a candidate request votes now, without waiting for bound votes to expire.
     pub(crate) fn ask_now(&mut self, now: Instant) {
         let Some(candidacy) = &mut self.candidacy else { return };
         candidacy.ask_at = candidacy.ask_at.min(now);
         candidacy.freed_at = Some(now);
     }
 
-    /// Stops standing; what it got is given back.
+    /// Ends the campaign, and releases the votes received.
     pub(crate) fn stand_down(&mut self, base: &mut Base) {
         self.candidacy = None;
         self.forget_refusals();
-        // A secondary that has won, and hears of another primary before it is one, does not need it.
+        // A secondary that has won, but learns of another primary before it becomes primary, does not need the lease.
         if self.claim.is_standing() || (self.role == Role::Secondary && self.claim.epoch().is_some()) {
             self.release(base, None);
         }
     }
 
-    /// How many others are better candidates, as far as this node knows. One whose script gives no answer comes last.
+    /// The number of known peers that are better candidates. A node whose script does not work ranks last.
     fn rank(&self, base: &Base) -> u32 {
         let is_broken = base.last_status.as_ref().is_some_and(|status| status.shows_broken_script(Hook::Status));
         let ours = (is_broken, base.resource.priority, self.claim.me());
@@ -72,19 +74,19 @@ impl Members {
         u32::try_from(self.list.iter().filter(is_better).count()).unwrap_or(u32::MAX)
     }
 
-    /// Whether enough nodes are in reach, or off for certain, to win the lease.
+    /// Whether enough nodes are reachable, or certainly off, to win the lease.
     pub(super) fn can_win(&self) -> bool {
         self.reachable() + usize::from(self.claim.off().is_some()) >= self.claim.voters().majority()
     }
 
-    /// Whether a majority is left without the nodes that are being stopped. A round in vain uses up an epoch. A voter that is started meanwhile takes the gap
-    /// for a sign that its record is an old one, and waits.
+    /// Whether a quorum remains without the nodes that are shutting down. A failed round uses up an epoch, and a voter
+    /// that starts in the meantime would take the gap as a sign of an outdated record, and wait.
     pub(super) fn is_worth_asking(&self) -> bool {
         let others = self.voting().filter(|member| member.stays()).count();
         1 + others + usize::from(self.claim.off().is_some()) >= self.claim.voters().majority()
     }
 
-    /// Asks for votes when it is time, and gives a round up that comes to nothing.
+    /// Requests votes when the time has come, and abandons a round that has timed out.
     pub(super) fn seek_votes(&mut self, now: Instant, base: &mut Base) {
         let Some(candidacy) = &self.candidacy else { return };
         if now >= candidacy.until {
@@ -107,7 +109,8 @@ impl Members {
         self.claim_from_holder(now, base);
     }
 
-    /// `is_new`: every voter has just said that it has never voted.
+    /// Sends a vote request to all reachable voters. `is_new` means that every voter has just replied that it has never
+    /// voted.
     fn ask_all(&mut self, now: Instant, base: &mut Base, is_new: bool) {
         let in_reach = self.voting().filter(|member| member.is_up());
         let asked: Vec<String> = in_reach.filter_map(|member| member.node.clone()).collect();
@@ -125,21 +128,24 @@ impl Members {
         base.act(Action::Ask(ask));
     }
 
-    /// Gives back what it got, and comes again when there may be more.
+    /// Releases the votes of a lost round, and schedules a retry for when more may be free.
     pub(super) fn lose_round(&mut self, now: Instant, base: &mut Base, hope: Option<Duration>) {
-        // Voters that wait for their own sake are free at the same moment for everybody: the best candidate comes first then.
+        // Voters that wait because of their own records become free for all candidates at once. No random delay is
+        // added then, so the best candidate goes first.
         let waits = |(why, _): &(Refusal, Instant)| matches!(why, Refusal::New { .. } | Refusal::Waits { .. });
         let has_rival = self.refusals.is_empty() || !self.refusals.values().all(waits);
         let random = if has_rival { self.dice() % RANDOM_STEPS } else { 0 };
         let steps = self.rank(base).saturating_add(random);
         self.release(base, None);
         let mut pause = hope.unwrap_or_else(|| base.heartbeat()) + base.heartbeat() / STEP_PARTS * steps;
-        // That votes are free may reach this node before it reaches the voters: it asks again after as much time as has passed since.
+        // This node may learn that votes are free before the voters do. Retry after a delay proportional to the time
+        // since then.
         let freed = self.candidacy.as_ref().and_then(|candidacy| candidacy.freed_at).map(|freed| now.since(freed));
         if let Some(since) = freed.filter(|since| *since < base.heartbeat()) {
             pause = since.max(base.heartbeat() / LEAST_PAUSE_PARTS) * (1 + self.dice() % 3);
         }
-        // Nodes that are started again at the same time are back in a moment, and what runs here needs its lease before that of the tenure before ends.
+        // Retry soon: peers that restart at the same time will be back in a moment, and the running resource needs a
+        // new lease before the previous one expires.
         if self.role == Role::Primary && self.keep_until.is_some() {
             pause = pause.min(base.heartbeat() / HASTE_PARTS);
         }
@@ -159,14 +165,15 @@ impl Members {
     }
 
     fn dice(&mut self) -> u32 {
-        // xorshift64: chance that two candidates differ is all that is needed.
+        // xorshift64 is good enough: two candidates only need a chance to differ.
         self.random ^= self.random << 13;
         self.random ^= self.random >> 7;
         self.random ^= self.random << 17;
         u32::try_from(self.random >> 40).unwrap_or_default()
     }
 
-    /// Voters that have never voted, as far as they know, need not wait when all say so: the last of them is in reach now.
+    /// Retries at once when the last voter has become reachable. Voters without a record need not wait if all of them
+    /// reply that they have never voted.
     pub(super) fn mind_new_voters(&mut self, now: Instant) {
         let is_new = self.refusals.values().any(|(why, _)| matches!(why, Refusal::New { .. }));
         if is_new && self.hears_all() && !self.claim.is_standing() {
@@ -174,8 +181,8 @@ impl Members {
         }
     }
 
-    /// A candidate that waits until votes are free by themselves learns from every answer whether they are already: a release may have been
-    /// said while nobody was connected to this node.
+    /// Checks the latest heartbeat replies for votes that have become free early, while a candidate waits for them to
+    /// expire. A release may have been sent while no peer was connected to this node.
     pub(super) fn mind_free_votes(&mut self, now: Instant) {
         if self.candidacy.is_none() || self.claim.is_standing() {
             return;
@@ -197,7 +204,7 @@ impl Members {
         }
     }
 
-    /// The verdict of a voter: of another node, or of this one.
+    /// Handles the reply of a voter, which may be a peer or this node.
     pub(crate) fn on_verdict(&mut self, now: Instant, base: &mut Base, node: &str, verdict: &Verdict) {
         match &verdict.refused {
             Some(why) if self.candidacy.is_some() => _ = self.refusals.insert(node.to_string(), (why.clone(), now)),
@@ -208,7 +215,7 @@ impl Members {
             Outcome::Open => {}
             Outcome::Won => {
                 self.candidacy = None;
-                // It runs under this lease from here on.
+                // From now on, the resource runs under the new lease.
                 (self.may_run, self.withheld) = (false, None);
                 if self.role == Role::Primary {
                     self.keep_until = None;

@@ -1,8 +1,9 @@
-//! Whose votes are free, by the last word of each voter. Nobody asks for votes before a majority has free ones: to ask early splits votes, raises epochs,
-//! and could take a vote from a holder that is well.
+//! Estimates which votes are free, from each voter's latest reply. No node requests votes before a quorum appears free:
+//! an early request splits votes, raises epochs, and could take a vote from a healthy holder.
 //!
-//! A node that was told to be primary and finds the votes bound to a holder that is not better asks that for the lease, if nothing else is in its
-//! way: a majority in reach counts the same voters and has no vote bound to anybody else.
+//! A node that was given the role `primary` may find the votes bound to a holder whose priority is not better. It then
+//! asks that holder for the lease, provided that nothing else is in the way: a reachable quorum has the same voter set,
+//! and none of its votes is bound to a third node.
 
 use alloc::vec::Vec;
 
@@ -14,7 +15,8 @@ use crate::time::{Duration, Instant};
 use crate::types::{Role, State};
 use crate::wire::peer::{Heard, Said};
 
-/// What a node has said of its vote counts for so many heartbeats. While votes matter it is asked at each of them.
+/// A peer's report about its vote stays valid for this many heartbeats. While votes matter, the peer is asked at every
+/// heartbeat.
 const FRESH_BEATS: u32 = 2;
 
 /// How long a failback waits for the first check of the parts and of the clients' network. A check that gives no
@@ -22,12 +24,13 @@ const FRESH_BEATS: u32 = 2;
 const CHECK_PATIENCE: Duration = Duration::from_secs(30);
 
 impl Member {
-    /// What it has said last, while that counts.
+    /// The peer's latest reply, if it is no older than `span`.
     fn fresh(&self, now: Instant, span: Duration) -> Option<&Heard> {
         self.heard.as_ref().filter(|_| now.since(self.heard_at) <= span)
     }
 
-    /// When its vote is free for `me`, if it says nothing new before.
+    /// When the peer's vote will be free for `me`, unless a newer reply says otherwise. `None` if that is unknown or
+    /// not soon.
     fn free_at(&self, now: Instant, span: Duration, me: &str) -> Option<Instant> {
         let heard = self.fresh(now, span)?;
         match &heard.bound {
@@ -39,8 +42,8 @@ impl Member {
         }
     }
 
-    /// It is primary, and has its own vote. One that was kept for it during a pause, though it runs nothing, is no lease: two such nodes would wait for
-    /// each other.
+    /// Whether the peer is primary and has its own vote. A vote that was pinned during a pause does not count as a
+    /// lease if the peer runs nothing: two such nodes would wait for each other.
     fn is_holder(&self, heard: &Heard) -> bool {
         let is_kept_only = heard.bound_kept && heard.state == State::Stopped;
         heard.role == Role::Primary && heard.bound.is_some() && heard.bound == self.node && !is_kept_only
@@ -48,39 +51,39 @@ impl Member {
 }
 
 impl Members {
-    /// When a majority has free votes, for all that is known.
+    /// When a quorum will have free votes, as far as is known.
     pub(super) fn votes_free_at(&self, now: Instant, base: &Base) -> Option<Instant> {
-        // That of this node is free: a secondary stands only when it was told so, and the vote of a primary without the lease is bound to the holder, if
-        // one is in reach.
+        // This node's own vote counts as free. A secondary campaigns only when its supervisor has found it free. The
+        // vote of a primary without the lease is bound to the holder, if one is reachable.
         if self.role == Role::Primary && self.holder(now, base).is_some() {
             return None;
         }
         let Some(others) = self.claim.voters().majority().checked_sub(2) else { return Some(now) };
         let span = base.heartbeat() * FRESH_BEATS;
         let free = self.voting().filter_map(|member| member.free_at(now, span, self.claim.me()));
-        // Of two nodes the other one, which is off for certain, needs no vote.
+        // With two nodes, the assumed vote of a peer that is certainly off counts as free.
         let mut free: Vec<Instant> = free.chain(self.claim.off().map(|_| now)).collect();
         free.sort_unstable();
         free.get(others).copied()
     }
 
-    /// The lease is held here, and another node has not said yet that it has stopped the resource: it says so in its answers, and the start does not wait
-    /// for the next heartbeat.
+    /// Whether this node holds the lease but a peer is still stopping the resource. The peer reports the stop in its
+    /// replies, so heartbeats are sent early to avoid delaying the start.
     pub(super) fn waits_for_a_stop(&self, now: Instant, base: &Base) -> bool {
         let is_stopping = |heard: &Heard| heard.role != Role::Watchdog && heard.state == State::Stopping;
         let is_ready = self.role == Role::Primary && base.state == State::Stopped && self.claim.holds(now);
         is_ready && self.list.iter().any(|member| member.heard.as_ref().is_some_and(is_stopping))
     }
 
-    /// A node that holds the lease, as it says itself.
+    /// The peer that reports that it holds the lease.
     pub(super) fn holder(&self, now: Instant, base: &Base) -> Option<&Member> {
         let span = base.heartbeat() * FRESH_BEATS;
         self.list.iter().find(|member| member.fresh(now, span).is_some_and(|heard| member.is_holder(heard)))
     }
 
-    /// A node that was told to be primary asks the holder for the lease, when nothing else keeps it from that.
+    /// Makes a node that was given the role `primary` ask the holder for the lease, if nothing else is in the way.
     pub(super) fn claim_from_holder(&mut self, now: Instant, base: &mut Base) {
-        // Some scripts never say that it does not run.
+        // Accept `Unknown` too: some scripts never report that the resource is stopped.
         let may_start = base.has_status() && matches!(base.state, State::Stopped | State::Unknown) && !base.is_paused();
         // A healthy service is not stopped for a node that fails the eligibility test, or may be about to.
         let is_checking = base.host.is_checking && now.since(self.began) < CHECK_PATIENCE;
@@ -106,7 +109,8 @@ impl Members {
             return false;
         };
         let (me, voters) = (self.claim.me(), self.claim.voters());
-        // Of two nodes this one's own vote is needed, too. One that was away gives it again when it has heard the holder renew.
+        // With two nodes, this node's own vote is needed too. A node that was absent grants it again only after it has
+        // received a renewal from the holder.
         let is_back = holder.in_touch.is_some_and(|(since, _)| now.since(since) >= span);
         if is_pair(voters.len()) && !is_back {
             return false;

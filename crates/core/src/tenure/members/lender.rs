@@ -1,5 +1,4 @@
-//! What the roles ask about the lease that is held. Votes answer these questions; a lock service that lends the lease would answer the same ones.
-//! Nobody outside of `members` sees the claim.
+//! The roles' view of the lease held by this node. No code outside the `quorum` module accesses the claim directly.
 
 use alloc::string::ToString;
 
@@ -17,82 +16,84 @@ impl Members {
         self.claim.epoch()
     }
 
-    /// Whether the lease is held here, and runs.
+    /// Whether this node holds a lease that has not expired.
     pub(crate) fn holds(&self, now: Instant) -> bool {
         self.claim.holds(now)
     }
 
-    /// The lease that was won, whether its time has passed or not.
+    /// The lease that was won, even if it has expired.
     pub(crate) fn grant(&self) -> Option<Grant> {
         Some(Grant { epoch: self.claim.epoch()?, until: self.claim.until()?, terms: self.claim.terms() })
     }
 
-    /// The lease is neither held nor being asked for.
+    /// Whether this node neither holds the lease nor has a round of votes open.
     pub(crate) const fn is_idle(&self) -> bool {
         self.claim.epoch().is_none() && !self.claim.is_standing()
     }
 
-    /// The highest epoch heard of.
+    /// The highest epoch that this node knows of.
     pub(crate) const fn highest(&self) -> u64 {
         self.claim.highest()
     }
 
-    /// How long the lease lasts, and how long its end may take.
+    /// The lease time and the stop budget in effect.
     pub(crate) const fn terms(&self) -> Terms {
         self.claim.terms()
     }
 
-    /// Whether it is held by the word of an operator.
+    /// Whether an operator has forced the lease.
     pub(crate) fn is_forced(&self) -> bool {
         self.claim.is_forced()
     }
 
-    /// The lease is held by the word of an operator.
+    /// Holds the lease without votes, on an operator's responsibility.
     pub(crate) fn force(&mut self) {
         self.candidacy = None;
         self.claim.force();
     }
 
-    /// When the lease ends that is held here, or that the tenure before held; `None`: nothing may run.
+    /// The end of the lease held here, or else of the previous role machine's lease. `None` if the resource may not
+    /// run.
     pub(crate) fn lease_ends(&self) -> Option<Instant> {
         let keep_until = self.keep_until.filter(|_| !is_off(Rule::KeepUntil));
-        // A secondary that has won has started nothing yet.
+        // A secondary that has won the lease has not started anything yet.
         self.claim.until().filter(|_| self.role == Role::Primary).or(keep_until)
     }
 
-    /// What the votes come to, for the guardian.
+    /// The worker's permit, as it follows from the votes.
     pub(crate) fn permit(&self) -> Option<Permit> {
         let epoch = self.claim.epoch().filter(|_| self.role == Role::Primary);
         let budget = self.promised.filter(|_| epoch.is_none()).unwrap_or(self.claim.terms().budget);
         Some(Permit { epoch, until: self.lease_ends()?, budget })
     }
 
-    /// What the tenure before has left running has been stopped.
+    /// Drops the previous role machine's lease deadline. Call this once the resource is confirmed stopped.
     pub(crate) const fn let_go(&mut self) {
         self.keep_until = None;
     }
 
-    /// Whether a majority keeps its votes for this node, as far as anybody knows: what runs here may go on without end.
+    /// Whether a quorum is known to have pinned its votes to this node without a time limit, so that the resource may
+    /// keep running here.
     pub(crate) fn is_kept(&self) -> bool {
         self.claim.is_kept() || (self.keep_until == Some(FOR_EVER) && self.claim.until().is_none())
     }
 
-    /// When the lease ends, if a majority keeps it for a pause that has an end.
+    /// The end of the lease, if a quorum has pinned its votes for a limited time.
     pub(crate) fn kept_until(&self, now: Instant) -> Option<Instant> {
         self.claim.kept_by_majority().filter(|until| *until != FOR_EVER).map(|_| self.claim.until().unwrap_or(now))
     }
 
-    /// How many keep their votes for this node, and of how many.
+    /// The number of votes pinned to this node, and the number of voters.
     pub(crate) fn kept_of(&self) -> (usize, usize) {
         (self.claim.kept(), self.claim.voters().len())
     }
 
-    /// Of two nodes the other one, whose vote counts though it is away: it is off, or keeps its vote for this one.
+    /// With two nodes: the absent peer whose vote is assumed, because it is off or has pinned its vote to this node.
     pub(crate) fn stands_for(&self) -> Option<&str> {
         self.claim.off()
     }
 
-    /// Whose votes carry the lease, for the next daemon.
+    /// The lease data that the next daemon needs, including the voter set that supports the lease.
     pub(crate) fn heritage(&self) -> Heritage {
         let unasked = match self.claim.off() {
             Some(off) if self.left.as_deref() == Some(off) => Some(Unasked::Off(off.to_string())),

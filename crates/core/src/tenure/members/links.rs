@@ -1,4 +1,4 @@
-//! What comes over the connections to the other nodes.
+//! Handles the events and replies that arrive on the sessions to the peers.
 
 use alloc::format;
 use alloc::string::{String, ToString};
@@ -20,8 +20,9 @@ use crate::time::Instant;
 use crate::types::{Role, State};
 use crate::wire::peer::Heard;
 
-/// Who holds a later lease than that of `claim`, by the word of a voter: its vote is bound to that node, which has renewed it. (A candidate has
-/// won nothing yet.) A voter that does not say so much may be that node itself, and run the resource.
+/// The node that holds a later lease than `claim`, according to a voter's reply: the vote is bound to that node, which
+/// has renewed it. (A candidate has not won yet.) Without a renewal, it also counts if the voter is that node itself
+/// and runs the resource.
 fn later_holder(claim: &Claim, from: Option<&str>, heard: &Heard) -> Option<String> {
     let holder = heard.bound.as_deref().filter(|holder| *holder != claim.me())?;
     let is_later = claim.epoch().is_some_and(|epoch| epoch < heard.epoch);
@@ -30,7 +31,7 @@ fn later_holder(claim: &Claim, from: Option<&str>, heard: &Heard) -> Option<Stri
 }
 
 impl Members {
-    /// News of a connection.
+    /// Handles an event of a session.
     pub(crate) fn on_link(&mut self, now: Instant, base: &mut Base, link: SessionId, event: SessionEvent) {
         let is_next = self.list.iter().any(|member| member.next == Some(link));
         match event {
@@ -50,7 +51,7 @@ impl Members {
         }
     }
 
-    /// The connection by the settings in force is up, and takes the place of the one in use.
+    /// Switches to the replacement session, which uses the current settings and is now established.
     fn on_next_up(&mut self, now: Instant, base: &mut Base, link: SessionId, node: &str) {
         let Some(member) = self.list.iter_mut().find(|member| member.next == Some(link)) else { return };
         let Link::Up { id: old, .. } = member.link else { return };
@@ -65,7 +66,7 @@ impl Members {
             base.event(Event::Connected { remote: member.name() });
         }
         member.knows_file = false;
-        // What was asked over the old one is answered there, if at all.
+        // A request sent on the old session will not be answered on the new one.
         let gone = self.claim.on_gone(now, node);
         self.greet(now, base, link);
         if let Outcome::Lost(hope) = gone {
@@ -73,9 +74,9 @@ impl Members {
         }
     }
 
-    /// It is up, and the other node says who it is.
+    /// Handles a newly established session, on which the peer has identified itself as `node`.
     fn on_up(&mut self, now: Instant, base: &mut Base, link: SessionId, node: String) {
-        // One of the new voters may be missing for their majority.
+        // Also accept a voter of the new set: it may be needed for a quorum of that set.
         let is_configured = self.new_voters.as_ref().is_some_and(|new| new.contains(&node));
         let is_known = (is_configured || self.claim.voters().contains(&node)) && node != self.claim.me();
         let is_taken = self.list.iter().any(|member| member.is_up() && member.node.as_deref() == Some(&node));
@@ -101,9 +102,10 @@ impl Members {
         self.greet(now, base, link);
     }
 
-    /// The first beat of a connection.
+    /// Sends the first heartbeat on a session.
     fn greet(&mut self, now: Instant, base: &mut Base, link: SessionId) {
-        // Each question for a higher epoch outdates the one before, and one node alone could not carry it.
+        // Send to all peers: each request for a higher epoch supersedes the previous one, and one peer alone might not
+        // make a quorum.
         if self.claim.is_raising() {
             return self.beat_all(now, base);
         }
@@ -115,7 +117,7 @@ impl Members {
         }
     }
 
-    /// A connection could not be made, or is gone.
+    /// Handles a session that could not be established or was lost.
     fn on_lost(&mut self, now: Instant, base: &mut Base, link: SessionId, why: Reason<NoContact>) {
         if let Some(member) = self.list.iter_mut().find(|member| member.next == Some(link)) {
             member.lose_next(base, why);
@@ -131,7 +133,7 @@ impl Members {
         }
     }
 
-    /// A member has answered a beat.
+    /// Handles a peer's reply to a heartbeat.
     fn on_heard(&mut self, now: Instant, base: &mut Base, link: SessionId, heard: Heard) {
         let Some(member) = self.list.iter_mut().find(|member| member.is(link)) else { return };
         let Link::Up { seq, waits_since, .. } = &mut member.link else { return };
@@ -161,7 +163,8 @@ impl Members {
         let may_go_alone = is_fenced_pair(&base.resource) && self.role == Role::Primary;
         self.kept_by = member.node.clone().filter(|_| may_go_alone && heard.bound_kept && kept_for_us);
         if has_taken_over(member, &heard) && self.left.is_none() && self.claim.epoch().is_none() {
-            // It was off, and is back. A standby asks for no vote by which it would learn that.
+            // The peer was off and has returned. A standby requests no votes, so it would not learn that from a vote
+            // reply.
             self.claim.stand_in_for_nobody();
         }
         let is_rival =
@@ -181,7 +184,7 @@ impl Members {
             self.on_verdict(now, base, &node, &verdict);
         }
         if is_in_vain {
-            // The operator was wrong: that one is well, and this one asks for votes like any.
+            // The operator was mistaken: the other node is healthy, so this one campaigns normally.
             self.claim.unforce();
             self.stand(now, base, FOR_EVER);
         }
@@ -189,14 +192,14 @@ impl Members {
         if !is_asked {
             self.mind_free_votes(now);
         }
-        // Enough may be in reach now.
+        // Enough voters may be reachable now.
         if was_silent {
             self.mind_new_voters(now);
             self.seek_votes(now, base);
         }
     }
 
-    /// What an answer says of another node that has the lease, or runs the resource.
+    /// Checks a reply for signs that another node holds the lease or runs the resource.
     fn mind_other_holder(&mut self, now: Instant, base: &Base, link: SessionId, heard: &Heard) {
         let Some(member) = self.list.iter().find(|member| member.is(link)) else { return };
         let yields = why_yield(now, base, &self.claim, heard, member).filter(|_| self.role == Role::Primary);
@@ -221,19 +224,19 @@ impl Members {
     }
 }
 
-/// A node says that it runs the resource, under a lease that it renews.
+/// Whether the peer reports that it runs the resource under a lease that it renews.
 fn has_taken_over(member: &Member, heard: &Heard) -> bool {
     heard.says_it_runs() && heard.bound_holds && heard.bound == member.node
 }
 
-/// Another node runs what was forced here, and has not been started here.
+/// Whether the lease was forced here, the resource has not started here, and another node runs it without being forced.
 fn is_forced_in_vain(base: &Base, claim: &Claim, heard: &Heard) -> bool {
     claim.is_forced() && base.state == State::Stopped && heard.says_it_runs() && !heard.is_forced
 }
 
-/// What another node says for which a primary gives way.
+/// The reason, if any, for which a primary must give way after this reply.
 fn why_yield(now: Instant, base: &Base, claim: &Claim, heard: &Heard, member: &Member) -> Option<News> {
-    // Of two that were forced both would go on for ever, or neither.
+    // If both nodes were forced, the better one stays. Otherwise both would continue forever, or neither.
     let ours = (base.resource.priority, claim.me());
     let is_better = || (heard.priority, member.node.as_deref().unwrap_or_default()) < ours;
     if heard.is_forced && heard.state == State::Run && (!claim.is_forced() || is_better()) {

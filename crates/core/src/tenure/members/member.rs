@@ -1,4 +1,4 @@
-//! One other node: the connection to it, and what it has said last.
+//! One peer of the quorum: the session to it, and its latest reply.
 
 use alloc::format;
 use alloc::string::{String, ToString};
@@ -18,11 +18,11 @@ use crate::time::Instant;
 use crate::types::Role;
 use crate::wire::peer::{Heard, Said};
 
-/// Friends that are called: among them may be nodes, watchdogs above all, and other hosts that only ask for the status. Those are called only
-/// while a node is missing, and nobody is told that they do not answer.
+/// The maximum number of `friends` entries to connect to. They may be nodes (mostly witnesses) or hosts that only query
+/// the status. The latter are tried only while a node is missing, and failures to reach them are not logged.
 const MAX_FRIENDS_CALLED: usize = 64;
 
-/// Why a node that counts other voters and this one do not vote for each other.
+/// The reason shown when this node and a peer do not vote for each other because their voter sets differ.
 pub(super) const OTHER_NODES: &str = "its file has other nodes for the resource: put the same file on all nodes, and stop hastmon on one that is no longer in it";
 
 #[derive(Debug)]
@@ -31,26 +31,29 @@ pub(super) struct Member {
     pub(super) link: Link,
     pub(super) node: Option<String>,
     pub(super) heard: Option<Heard>,
-    /// When that was.
+    /// When the latest reply arrived.
     pub(super) heard_at: Instant,
     /// A lease was released after its last reply. It may be shutting down or have failed, so it does not count until it replies again.
     pub(super) may_leave: bool,
     pub(super) unreached: Unreached,
-    /// The script knows of the connection.
+    /// The script has been notified of the connection.
     pub(super) script_knows: bool,
-    /// It is no remote, only a friend.
+    /// The peer is listed only in `friends`, not as a `remote`.
     pub(super) is_friend: bool,
-    /// It has been told what the file says for all nodes alike.
+    /// This peer has been sent the current cluster-wide settings.
     pub(super) knows_file: bool,
-    /// The voters that it has been told of last over this connection, and in which beat first.
+    /// The digest of the voter set last announced on this session, and the number of the first heartbeat that announced
+    /// it.
     pub(super) knows_voters: Option<(u64, u64)>,
-    /// The connection was made by settings that are not in force any more. It is in use until the next one is up.
+    /// The session was opened with settings that are no longer in effect. It stays in use until its replacement is
+    /// established.
     pub(super) is_outdated: bool,
-    /// That one is being made.
+    /// The replacement session that is being opened.
     pub(super) next: Option<SessionId>,
-    /// It was asked for the resource over this connection, after this beat, and has not answered a later one.
+    /// A pending handover request: its session, and the last heartbeat before it. Cleared when the peer replies to a
+    /// later heartbeat.
     pub(super) fetched: Option<(SessionId, u64)>,
-    /// Since when it is connected, and when it has answered last; the same of before, when it is not.
+    /// When the peer connected, and when it last replied. After a disconnect, these are the times of the last session.
     pub(super) in_touch: Option<(Instant, Instant)>,
 }
 
@@ -82,7 +85,7 @@ impl Member {
         }
     }
 
-    /// All that may be nodes of the resource: its remotes, then its friends.
+    /// All possible peers of the resource: its remotes, then its friends.
     pub(super) fn all(resource: &Resource) -> impl Iterator<Item = Self> {
         let remotes = resource.remotes.iter().map(|address| Self::new(address.clone(), false));
         let is_remote = |friend: &Address| resource.remotes.iter().any(|remote| remote.same_place(friend));
@@ -90,7 +93,7 @@ impl Member {
         remotes.chain(friends.take(MAX_FRIENDS_CALLED).map(|address| Self::new(address.clone(), true)))
     }
 
-    /// It has never answered as a node.
+    /// Whether this is a `friends` entry that has never identified itself as a node.
     pub(super) const fn may_be_none(&self) -> bool {
         self.is_friend && self.node.is_none()
     }
@@ -125,7 +128,7 @@ impl Member {
         }
     }
 
-    /// Asks it for the resource.
+    /// Asks the peer to hand the resource over.
     pub(super) fn fetch(&mut self, base: &mut Base) {
         if let Link::Up { id, seq, .. } = self.link {
             self.fetched = Some((id, seq));
@@ -133,8 +136,8 @@ impl Member {
         }
     }
 
-    /// Why it does not hand the resource over, by its answer. A question that was lost with its connection is refused by nobody: the operator would wait
-    /// for as long as all scripts may take.
+    /// Why the peer does not hand the resource over, according to its reply. A request that was lost with its session
+    /// is reported too: nobody would refuse it, and the operator would wait for as long as all scripts may take.
     pub(super) fn why_not_fetched(&mut self, link: SessionId, heard: &Heard) -> Option<String> {
         let is_lost =
             self.fetched.take_if(|(over, seq)| *over != link || heard.seq > *seq).is_some_and(|(over, _)| over != link);
@@ -146,7 +149,8 @@ impl Member {
         }
     }
 
-    /// The others know this node by what it has said, and shown to have, when it connected.
+    /// Marks the session for replacement, because a peer knows this node only by the priority and key that it presented
+    /// when it connected.
     pub(super) fn outdate(&mut self, base: &mut Base) {
         self.drop_next(base);
         match self.link {
@@ -159,7 +163,7 @@ impl Member {
         }
     }
 
-    /// Begins the connection that is to take the place of the one in use.
+    /// Opens the session that will replace the current one.
     pub(super) fn call_next(&mut self, base: &mut Base) {
         let link = base.new_link();
         self.next = Some(link);
@@ -171,7 +175,7 @@ impl Member {
         self.next.take().into_iter().for_each(|next| base.act(Action::Disconnect(next)));
     }
 
-    /// The next connection could not be made. The one in use goes on.
+    /// Handles the failure to open the replacement session. The current session stays in use.
     pub(super) fn lose_next(&mut self, base: &mut Base, why: impl Into<Reason<NoContact>>) {
         self.next = None;
         if self.is_outdated {
@@ -180,7 +184,7 @@ impl Member {
         }
     }
 
-    /// The connection, or the attempt to make it, has come to nothing.
+    /// Handles the loss of the session, or the failure to open it.
     pub(super) fn lose(&mut self, base: &mut Base, why: impl Into<Reason<NoContact>>) {
         let why = why.into();
         let was_up = self.is_up();
@@ -215,7 +219,7 @@ impl Member {
         self.heard.as_ref().map(|heard| heard.role)
     }
 
-    /// It is in reach, and is known not to be on its way out.
+    /// Whether the peer is reachable and known not to be shutting down.
     pub(super) fn stays(&self) -> bool {
         !self.may_leave && self.heard.as_ref().is_some_and(|heard| !heard.unfit.is_leaving())
     }
@@ -225,21 +229,22 @@ impl Member {
         Some(Witness { node: self.node.as_deref()?, since, answered, heard: self.heard.as_ref() })
     }
 
-    /// Why it is not in reach, as the log has it.
+    /// The peer's name and the logged reason why it is unreachable.
     pub(super) fn why_missing(&self, resource: &Resource) -> Option<(String, &Reason<NoContact>)> {
         let why = self.unreached.why().filter(|_| !self.is_up() || self.is_outdated)?;
         let node = self.node.as_deref().or_else(|| resource.node_at(&self.address));
-        // A friend that is no node is not missed.
+        // A `friends` entry that is not a node is not reported as missing.
         node.map(str::to_string).or_else(|| (!self.is_friend).then(|| self.address.to_string())).zip(Some(why))
     }
 
-    /// What it says that keeps it from its part when a primary fails. One of an earlier version tells of a kept vote alone.
-    /// `needs`: the digest of the voters by which this node would ask for its vote.
+    /// What the peer reports that would keep it from voting or taking over if the primary failed. An older version of
+    /// hastmon reports only a pinned vote. `needs` is the digest of the voter set with which this node would request
+    /// its vote.
     pub(super) fn unfit(&self, me: &str, needs: Option<u64>) -> Option<(&str, Unfit)> {
         let heard = self.heard.as_ref()?;
         let mut unfit = heard.unfit.clone();
         let holder = heard.bound.as_ref().filter(|holder| heard.bound_kept && *holder != me);
-        // The end of this node's lease frees it.
+        // A vote pinned to this node is no obstacle: it becomes free when this node's lease ends.
         unfit.vote.take_if(|why| heard.bound.as_deref() == Some(me) && *why == Reason::kept_for(me));
         unfit.vote = unfit.vote.or_else(|| Some(Reason::kept_for(holder?)));
         let refused = heard.verdict.as_ref().and_then(|verdict| verdict.refused.as_ref());

@@ -1,4 +1,4 @@
-//! Votes are given back: those of a lease that is over, and those that are of no use here.
+//! Releases votes: those of a lease that has ended, and those that this node has no use for.
 
 use alloc::collections::BTreeSet;
 use alloc::string::{String, ToString};
@@ -13,11 +13,11 @@ use crate::time::Instant;
 use crate::types::{Role, State};
 use crate::wire::peer::Said;
 
-/// A release with a successor keeps the votes for it during so many heartbeats.
+/// A release that names a successor reserves the votes for it for this many heartbeats.
 const RESERVE_BEATS: u32 = 2;
 
 impl Members {
-    /// Which lease was given back last.
+    /// Records the most recently released lease of another node.
     pub(crate) fn note_given_back(&mut self, now: Instant, lease: Option<GivenBack>) {
         let is_known = |lease: &GivenBack| self.given_back.as_ref().is_some_and(|known| known.lease == *lease);
         if let Some(lease) = lease.filter(|lease| lease.node != self.claim.me() && !is_known(lease)) {
@@ -32,7 +32,8 @@ impl Members {
         }
     }
 
-    /// A voter whose vote is bound by a lease that is over hears so from here, and is asked again. One that has promised more since keeps its word.
+    /// Forwards a release to a voter that is still bound to the released lease, so that it can be asked again. A voter
+    /// that has made a later promise since then keeps it.
     pub(super) fn pass_on_release(&mut self, now: Instant, base: &mut Base, voter: &str, refused: Option<&Refusal>) {
         let Some(Refusal::Bound { holder, .. } | Refusal::Kept { holder }) = refused else { return };
         let Some(over) = self.given_back.as_mut().filter(|over| over.lease.node == *holder && now < over.lease.until)
@@ -50,22 +51,24 @@ impl Members {
         }
     }
 
-    /// Gives the lease or the candidate's votes back. Only when the resource does not run here.
+    /// Releases the lease or the candidate's votes. Call this only when the resource does not run under this lease;
+    /// while it may run under an earlier one, the release is withheld.
     pub(crate) fn release(&mut self, base: &mut Base, successor: Option<String>) {
         let reserve = base.heartbeat() * RESERVE_BEATS;
         self.kept_by = None;
         let release = self.claim.release(successor.clone(), reserve);
         if self.may_run && base.state != State::Stopped {
-            // To those who have voted for both, what is given back now is also the lease under which it runs.
+            // For voters that voted for both, this release would also free the earlier lease, under which the resource
+            // may still run.
             self.withheld = release.or(self.withheld.take());
             return;
         }
         if self.role == Role::Primary {
-            // Those of a lease of before are given back as well, kept or not.
+            // The release also frees the votes of an earlier lease, pinned or not.
             self.keep_until = None;
         }
         self.may_run = false;
-        // Whoever waits for the end of that lease need not wait any more.
+        // Send a withheld release now, so that nobody waits for the earlier lease to expire.
         let withheld = self.withheld.take().map(|release| Release { successor, reserve, ..release });
         let ends_it = withheld.is_some();
         let Some(release) = release.or(withheld) else { return };
@@ -77,7 +80,8 @@ impl Members {
         base.act(Action::Release(release));
     }
 
-    /// At the end of a tenure. A lease that was won for the next tenure of this node stays.
+    /// Releases the votes when the role machine shuts down. A lease that was won for this node's next role machine is
+    /// kept.
     pub(crate) fn release_at_end(&mut self, base: &mut Base, successor: Option<String>) {
         self.candidacy = None;
         if successor.as_deref() != Some(self.claim.me()) {
@@ -85,7 +89,8 @@ impl Members {
         }
     }
 
-    /// A secondary whose resource does not run has no use for a vote that is kept for it since it was primary, and nobody else would get it.
+    /// Releases a vote that is still pinned to this secondary from its time as primary. If the resource does not run
+    /// here, the vote is useless to this node, and no other node could get it.
     pub(super) fn give_back_kept(&self, base: &mut Base, link: SessionId, epoch: u64) {
         if self.role != Role::Secondary || !self.runs_nothing(base) {
             return;
@@ -93,15 +98,16 @@ impl Members {
         base.act(Action::Say(link, Said::Release(Release::of_all(self.claim.me(), epoch))));
     }
 
-    /// Another primary runs nothing either, and has kept its vote for itself.
+    /// Releases this node's own vote if it runs nothing, when another primary also runs nothing and has pinned its vote
+    /// to itself.
     pub(super) fn give_way_to_rival(&self, base: &mut Base) {
         if self.role == Role::Primary && self.runs_nothing(base) {
-            // Each would wait for the vote that the other one has kept for itself.
+            // Otherwise each node would wait for the vote that the other has pinned to itself.
             base.act(Action::Release(Release::of_all(self.claim.me(), self.claim.highest())));
         }
     }
 
-    /// Whether nothing runs here and no votes are asked for.
+    /// Whether the resource is stopped and not paused here, and this node neither holds nor requests votes.
     pub(super) fn runs_nothing(&self, base: &Base) -> bool {
         self.is_idle() && !base.is_paused() && base.state == State::Stopped
     }

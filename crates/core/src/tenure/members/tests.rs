@@ -28,7 +28,7 @@ fn bound(holder: &str, left: Duration) -> Option<Refusal> {
     Some(Refusal::Bound { holder: holder.to_string(), left })
 }
 
-/// A vote that is bound to nobody, and not to be had.
+/// A refusal for a vote that is not bound, but reserved for a successor.
 fn reserved(successor: &str, left: Duration) -> Option<Refusal> {
     Some(Refusal::Reserved { successor: successor.to_string(), left })
 }
@@ -92,11 +92,11 @@ fn who_hears_a_primary_beats_at_every_third_heartbeat_until_there_is_something_t
         };
         cluster.wait(s(1));
         assert_eq!(count(&mut cluster, false), 12, "{role}: it hears none");
-        // A watchdog's state has changed.
+        // Discard the first period, in which the state of a witness changes.
         count(&mut cluster, true);
         assert_eq!(count(&mut cluster, true), 4, "{role}");
         assert!((11..=13).contains(&count(&mut cluster, false)), "{role}: it hears none any more");
-        // Of a pause the others have to hear at once.
+        // The peers must learn of a pause at once.
         count(&mut cluster, true);
         let pause = crate::pause::Pause { version: 1, node: "a".to_string(), paused: None };
         cluster.order(Order::Pause(pause));
@@ -178,7 +178,7 @@ fn an_answer_to_a_beat_that_was_never_sent_ends_the_connection() {
 
 #[test]
 fn a_silent_node_is_dropped_after_the_timeout() {
-    // Among many resources it is more likely slow.
+    // With many resources, a silent peer is more likely to be slow, so the timeout is longer.
     for (is_one_of_many, timeout) in [(false, s(2)), (true, s(6))] {
         let mut cluster = Cluster::new(Role::Secondary, &["b"], "", "");
         cluster.order(Order::OneOfMany(is_one_of_many));
@@ -210,7 +210,7 @@ fn a_lease_that_nobody_renews_ends_with_stop_and_is_given_back() {
     cluster.take();
     cluster.peer("b").is_mute = true;
     cluster.peer("c").is_mute = true;
-    // Renewed last at 1 s.
+    // The last renewal was at 1 s.
     cluster.wait(ms(2_899));
     assert!(cluster.hooks().iter().all(|(_, hook)| *hook == Hook::Status));
     cluster.wait(ms(2));
@@ -285,7 +285,7 @@ fn what_is_configured_for_a_failed_stop_is_done_when_the_votes_are_about_to_be_f
     cluster.peer("b").is_mute = true;
     cluster.peer("c").is_mute = true;
     cluster.take();
-    // Renewed at 0 for the last time: the lease of 3 s ends, and then the second for `stop`.
+    // The last renewal was at 0 s. The lease of 3 s expires, and then the stop budget of 1 s.
     cluster.wait(ms(3_499));
     assert!(fences(&cluster) == 0 && !cluster.told().contains(&Event::MayStillRun));
     cluster.wait(ms(1));
@@ -489,7 +489,7 @@ fn every_input_in_every_stage_of_every_role_has_a_defined_result() {
     }
 }
 
-/// All inputs that a worker may get, with numbers at their limits.
+/// One of all the inputs that a role machine can get, with extreme values. `None` if `number` is past the last one.
 fn some_input(number: usize, link: SessionId, cluster: &Cluster) -> Option<Input> {
     let verdict = |round, refused| Order::Verdict(Verdict { round, highest: u64::MAX, refused, kept: false });
     let longest = Duration::from_micros(u64::MAX);
@@ -560,7 +560,7 @@ fn some_input(number: usize, link: SessionId, cluster: &Cluster) -> Option<Input
     all.into_iter().nth(number)
 }
 
-/// The voters that have voted for both leases would be free while the resource runs under the first one.
+/// Otherwise the voters that voted for both leases would be free while the resource still runs under the first one.
 #[test]
 fn a_candidate_gives_back_no_votes_while_what_an_earlier_worker_has_left_still_runs() {
     let mut cluster = Cluster::left_running(s(3), &[]);
@@ -585,7 +585,8 @@ fn a_candidate_gives_back_no_votes_while_what_an_earlier_worker_has_left_still_r
     assert!(stop.is_some() && given > stop, "{stop:?} {given:?}");
 }
 
-/// The same where all records of that lease are lost: others keep their votes for it.
+/// The release is also withheld if this node has lost all records of the earlier lease, because other nodes have pinned
+/// their votes to it.
 #[test]
 fn a_candidate_that_has_found_it_running_gives_back_no_votes_before_it_is_stopped() {
     let paused = crate::pause::Paused { by: "root".to_string(), since_unix_s: 0, left: None };

@@ -1,4 +1,4 @@
-//! What is told of the other nodes, and of the way to the lease.
+//! Reports on the peers, and on what keeps this node from getting the lease.
 
 use alloc::format;
 use alloc::string::String;
@@ -16,14 +16,14 @@ use crate::types::{Role, State};
 use crate::wire::peer::Heard;
 
 impl Members {
-    /// Who refuses, and why. `now`: with the time that is left.
+    /// One line for each voter that refuses, with its reason. If `now` is given, the remaining times are included.
     pub(super) fn told_why(&self, now: Option<Instant>) -> Vec<String> {
         let told = |why: &Refusal, heard: Instant| why.after(now.map_or(Duration::MAX, |now| now.since(heard)));
         self.refusals.iter().map(|(node, (why, heard))| format!("{node}: {}", told(why, *heard))).collect()
     }
 
-    /// What keeps this node from the lease, in words.
-    /// `now`: with the time that is left, which is not for those who tell it but once.
+    /// Explains why this node does not have the lease. If `now` is given, the remaining times are included; omit it for
+    /// a message that is logged only once.
     pub(crate) fn why_no_lease(&self, now: Option<Instant>) -> String {
         let (of, needed) = (self.claim.voters().len(), self.claim.voters().majority());
         let in_reach = self.reachable();
@@ -43,14 +43,14 @@ impl Members {
         format!("waiting for votes: needs {needed} of {of}{why}")
     }
 
-    /// A node in reach that is, or may be, running the resource.
+    /// A reachable peer that runs the resource, or may be running it.
     pub(crate) fn that_runs(&self) -> Option<(String, Role, State)> {
         let may_run = self.list.iter().filter_map(|member| {
             let heard = member.heard.as_ref()?;
             let may_run = matches!(heard.state, State::Run | State::Starting | State::Stopping);
             (may_run && heard.role != Role::Watchdog).then(|| (member.name(), heard.role, heard.state))
         });
-        // One that runs it for certain is the one to wait for.
+        // Prefer a primary that certainly runs the resource: that is the one to wait for.
         may_run.max_by_key(|(_, role, state)| (*role, *state) == (Role::Primary, State::Run))
     }
 
@@ -58,12 +58,13 @@ impl Members {
         self.list.iter().find(|member| member.node.as_deref() == Some(node))
     }
 
-    /// Whether a node has answered over the connection that is in use.
+    /// Whether a peer has replied on its current session.
     pub(crate) fn is_connected(&self, node: &str) -> bool {
         self.heard_of(node).is_some()
     }
 
-    /// Whether a node is being called, or has just become secondary and looks whether the resource runs there.
+    /// Whether a peer is still being connected, or has just become secondary and is checking whether the resource runs
+    /// there.
     pub(crate) fn may_be_ready_soon(&self, node: &str) -> bool {
         let Some(heard) = self.heard_of(node) else {
             let may_be_it = |member: &&Member| member.node.as_deref().is_none_or(|named| named == node);
@@ -75,7 +76,7 @@ impl Members {
             && heard.unfit.script.is_none()
     }
 
-    /// Why `node` cannot take over the resource now; `None`: it can.
+    /// Why `node` cannot take over the resource now. `None` if it can.
     pub(crate) fn why_not_ready(&self, node: &str) -> Option<String> {
         match self.heard_of(node) {
             None => Some(format!("{node} is not connected")),
@@ -101,7 +102,7 @@ impl Members {
         }
     }
 
-    /// Whether a node has answered the last beat.
+    /// Whether a peer has replied to the last heartbeat.
     pub(crate) fn has_answered(&self, node: &str) -> bool {
         self.named(node).is_some_and(|member| match (&member.link, &member.heard) {
             (Link::Up { seq, .. }, Some(heard)) => heard.seq == *seq,
@@ -109,7 +110,7 @@ impl Members {
         })
     }
 
-    /// Whether a node in reach would take the resource over if it were given up here.
+    /// Whether a reachable peer would take over the resource if this node gave it up.
     pub(crate) fn has_standby(&self) -> bool {
         self.list.iter().filter_map(|member| member.heard.as_ref()).any(is_eligible_peer)
     }
@@ -119,7 +120,8 @@ impl Members {
         self.has_standby() || self.primary_answered().is_some()
     }
 
-    /// The secondary to hand the resource over to when the operator names none: the best of those that are ready, if any is.
+    /// The secondary to hand the resource over to if the operator names none: the best of those that are ready, or else
+    /// the best of the others.
     pub(crate) fn best_successor(&self) -> Option<String> {
         let secondaries = self.list.iter().filter(|member| member.role() == Some(Role::Secondary));
         let rated = secondaries.filter_map(|member| {
@@ -131,7 +133,8 @@ impl Members {
     }
 
     pub(crate) fn remotes(&self, now: Instant, base: &Base) -> Vec<RemoteReport> {
-        // An answer takes milliseconds: a node that owes one for a whole heartbeat is shown as gone, though it is given up only after `timeout`.
+        // A reply takes milliseconds. A peer whose reply is a whole heartbeat overdue is shown as disconnected,
+        // although its session is closed only after `timeout`.
         let owes = |member: &Member| match member.link {
             Link::Up { waits_since, .. } => waits_since.is_some_and(|since| now.since(since) >= base.heartbeat()),
             Link::Down | Link::Connecting(_) => false,

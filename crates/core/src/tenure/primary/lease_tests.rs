@@ -1,4 +1,5 @@
-//! A primary that holds the lease, and what must not keep the resource from running: other nodes' words, and a script that is gone.
+//! Tests of a primary that holds the lease. Reports from other nodes and a missing script must not keep the resource
+//! down.
 
 use super::*;
 use crate::hooks::Exit;
@@ -9,7 +10,8 @@ use crate::testing::{ms, s};
 
 const NO_FILE: &str = "no such file";
 
-/// It runs here; then it dies, while `b` says of itself what a standby says that cannot start its worker, or something else.
+/// A cluster in which the resource runs on this node and then dies, while `b` reports this role and state. For example,
+/// a standby that cannot start its worker reports "stopping".
 fn dies_beside(role: Role, state: State) -> Cluster {
     let mut cluster = Cluster::new(Role::Primary, &["b", "c"], "", "");
     cluster.wait(s(2));
@@ -26,7 +28,7 @@ fn what_another_node_reports_delays_a_start_for_a_bounded_time() {
         let mut cluster = dies_beside(Role::Secondary, state);
         cluster.wait(s(5));
         assert_eq!(cluster.bench.state(), State::Stopped, "its time to stop is waited for");
-        // A second for `stop`, two for TERM and two for KILL, and two for its word to arrive.
+        // The wait is 1 s for `stop`, 2 s for TERM, 2 s for KILL, and 2 s for the peer's report to arrive.
         cluster.wait(s(4));
         assert_eq!(cluster.bench.state(), State::Run, "{state}");
         cluster.bench.script.as_mut().unwrap().runs = false;
@@ -42,7 +44,8 @@ fn a_primary_that_runs_it_by_the_word_of_an_operator_is_waited_for_without_end()
     assert_eq!(cluster.bench.state(), State::Stopped);
 }
 
-/// A database may have been promoted though its address could not be had.
+/// A failed start may have left something behind: for example, a database was promoted but its address could not be
+/// added.
 #[test]
 fn what_a_failed_start_has_left_is_stopped_when_another_node_runs_it() {
     let mut cluster = Cluster::new(Role::Primary, &[], "", "");
@@ -59,14 +62,14 @@ fn what_a_failed_start_has_left_is_stopped_when_another_node_runs_it() {
     assert_eq!(calls(&cluster, Hook::Stop), 1);
 }
 
-/// A primary beside nodes that would not take the resource over.
+/// A primary whose peers would not take over the resource.
 fn alone() -> Cluster {
     let mut cluster = Cluster::new(Role::Primary, &["b", "c"], "", "attempts 3");
     cluster.peers.iter_mut().for_each(|peer| peer.unfit.takeover = Some("its starts have failed".into()));
     cluster
 }
 
-/// It runs for a while and ends by itself.
+/// Lets the resource run for a while and then exit unexpectedly.
 fn ends(cluster: &mut Cluster, found: i32) {
     cluster.wait(s(20));
     assert_eq!(cluster.bench.state(), State::Run);
@@ -77,7 +80,7 @@ fn ends(cluster: &mut Cluster, found: i32) {
 
 #[test]
 fn a_resource_that_ends_again_and_again_is_left_to_another_node() {
-    // Of several parts some may still be there: `status` says neither that it runs nor that it does not.
+    // Exit code 2: some of several parts may still be there, so `status` reports neither running nor stopped.
     for found in [1, 2] {
         let mut cluster = Cluster::new(Role::Primary, &["b", "c"], "", "");
         (1..5).for_each(|_| ends(&mut cluster, found));
@@ -91,7 +94,7 @@ fn a_resource_that_ends_again_and_again_is_left_to_another_node() {
 #[test]
 fn where_no_other_node_can_have_it_a_resource_that_ends_again_and_again_is_told_of_and_started_each_time() {
     let mut cluster = alone();
-    // Each time takes 40 s.
+    // Each exit and restart takes 40 s.
     for times in 1..=25_u32 {
         ends(&mut cluster, 1);
         let told = cluster.told();
@@ -112,7 +115,7 @@ fn where_no_other_node_can_have_it_a_resource_that_ends_again_and_again_is_told_
         let failures = cluster.bench.tenure().failures().count();
         assert_eq!(failures, usize::from(times >= 5), "with what it said last");
     }
-    // It stays up from now on.
+    // The resource stays up from now on.
     cluster.wait(s(120));
     let report = cluster.bench.tenure();
     assert_eq!((report.ended_often().unwrap_or(0), report.failures().count()), (0, 0));
@@ -142,7 +145,7 @@ fn where_no_other_node_can_have_it_starting_goes_on_until_it_works_or_one_can() 
     }
 }
 
-/// From now on no call of the script can be started.
+/// Makes every hook fail to start, for the duration `span`.
 fn without_script(cluster: &mut Cluster, span: Duration) {
     cluster.bench.script = None;
     let end = cluster.bench.now + span;
@@ -177,7 +180,7 @@ fn a_script_that_cannot_be_started_is_no_reason_to_give_up_what_no_other_node_wo
     cluster.wait(s(2));
     without_script(&mut cluster, s(60));
     assert_eq!(cluster.bench.farewell, None);
-    // When it answers again, all is as before: also when another node says first that it is back there.
+    // Once the script works again, the primary continues, even if a peer reports first that the script is back there.
     cluster.peer("b").unfit.takeover = None;
     cluster.wait(s(1));
     assert!(!cluster.told().iter().any(|event| matches!(event, Event::GivingUp(_))));

@@ -1,4 +1,4 @@
-//! The primary on a virtual clock: heartbeat 1 s, complaint_count 3, timeout 2 s.
+//! Tests of the primary in legacy mode, on a virtual clock: heartbeat 1 s, `complaint_count` 3, `timeout` 2 s.
 
 use super::*;
 use crate::hooks::Exit;
@@ -127,12 +127,12 @@ fn a_remote_that_is_busy_is_alive_and_is_waited_for_as_long_as_a_stop_may_take()
     bench.refuse(B, &busy, None);
     for _ in 0..15 {
         assert_eq!(bench.state(), State::Stopped);
-        // Somebody polls: it is not isolated.
+        // A poll arrives, so the primary is not isolated.
         bench.order(Order::Polled);
         bench.wait(s(1));
         bench.refuse(B, &busy, None);
     }
-    // stop_timeout 10 s, 4 s until it is killed, timeout 2 s.
+    // The wait is 10 s for `stop_timeout`, 4 s for TERM and KILL, and 2 s for `timeout`.
     bench.wait(s(1));
     assert_eq!((bench.state(), bench.since_start()), (State::Run, s(16)));
 }
@@ -296,7 +296,7 @@ fn unheard_from_the_beginning_it_gives_up_after_exactly_three_heartbeats() {
 
 #[test]
 fn silence_begins_with_the_last_heartbeat_at_which_a_remote_may_still_answer() {
-    // Its `timeout` is over at 2 s: that was at 1 s.
+    // The connection attempt times out at 2 s, so the last such heartbeat was at 1 s.
     let mut bench = two_nodes();
     bench.wait(s(4) - ms(1));
     assert_eq!(bench.farewell, None);
@@ -401,7 +401,7 @@ fn a_connection_without_an_answer_for_the_timeout_is_dropped_and_made_again() {
     assert!(!bench.actions.iter().any(|(_, action)| *action == Action::Disconnect(link)));
     bench.order(Order::Polled);
     bench.wait(ms(1));
-    // Asked at 2 s, in vain until 4 s.
+    // The heartbeat sent at 2 s times out at 4 s.
     assert!(bench.actions.contains(&(s(4), Action::Disconnect(link))));
     assert_ne!(bench.link(B), link);
     assert_eq!(bench.calls(Hook::Disconnect), 1);
@@ -514,7 +514,7 @@ fn while_it_stops_for_good_it_keeps_its_secondaries_waiting_and_makes_no_new_con
     bench.end();
     assert!(bench.take().contains(&Action::Disconnect(c)), "an attempt to connect is given up");
     bench.ends(Hook::Connect, 0);
-    // One that does not answer for its `timeout` would be given up.
+    // The secondary keeps replying, because it would otherwise be dropped after `timeout`.
     bench.wait_connected(s(5), &[(b, State::Stopped)]);
     let sent = |action: &Action| {
         matches!(action, Action::Original(OriginalAction::SendHeartbeat { state: State::Stopping, .. }))

@@ -1,4 +1,4 @@
-//! The secondary on a virtual clock: heartbeat 1 s.
+//! Tests of the secondary on a virtual clock, with a heartbeat of 1 s.
 
 use super::*;
 use crate::originals::action::OriginalAction;
@@ -17,7 +17,7 @@ fn secondary(script: &Script) -> Bench {
     Bench::of(assignment(Role::Secondary, ""), Some(script.clone()))
 }
 
-/// Answers that went out since the last look.
+/// Takes the heartbeat replies that were sent since the last check.
 fn answers(bench: &mut Bench) -> Vec<(u64, State)> {
     let answer = |action| match action {
         Action::Original(OriginalAction::AnswerHeartbeat { seq, state, .. }) => Some((seq, state)),

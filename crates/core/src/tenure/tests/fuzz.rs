@@ -1,4 +1,4 @@
-//! Anything, in any order, at any time: what must hold for a worker then.
+//! Property test: the invariants of a role machine and its worker hold for any inputs, in any order and at any time.
 
 extern crate std;
 
@@ -21,7 +21,7 @@ use proptest::prelude::*;
 #[derive(Clone, Debug)]
 enum Step {
     Wait(u64),
-    /// A clock that does not go on, or is read too late by another thread of thought.
+    /// The clock goes backwards, as when a time that was read earlier is used late.
     Backwards(u64),
     ToDeadline,
     End(bool),
@@ -30,7 +30,7 @@ enum Step {
     Complaint,
     Reconfigure(usize),
     DaemonGone,
-    /// Ends one of the calls that are alive.
+    /// Finishes one of the running hooks.
     HookEnds(usize, i32),
     HookEndsTwice(u64),
     Link(usize, Said),
@@ -55,7 +55,7 @@ const SETTINGS: [&str; 4] = [
     "remote tcp4://10.0.0.4 tcp4://10.0.0.2 status_timeout 1ms priority 7 complaint_interval 1ms",
 ];
 
-/// Read once: it would take most of the time.
+/// The configurations are parsed only once, because parsing would take most of the test's time.
 fn settings(at: usize) -> Resource {
     static ALL: OnceLock<Vec<Resource>> = OnceLock::new();
     ALL.get_or_init(|| SETTINGS.map(resource).into())[at].clone()
@@ -92,7 +92,7 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// A worker, and what is known of what it has done.
+/// The worker under test, and a record of what it has done.
 struct Fuzz {
     worker: Box<Worker>,
     role: Role,
@@ -100,7 +100,7 @@ struct Fuzz {
     alive: BTreeMap<u64, Hook>,
     ids: BTreeSet<u64>,
     killed: BTreeSet<u64>,
-    /// Attempts to connect and polls, in their order.
+    /// The connection attempts and polls, in order.
     links: Vec<SessionId>,
     up: BTreeSet<SessionId>,
     served: BTreeSet<SessionId>,
@@ -265,7 +265,7 @@ impl Fuzz {
         assert!(base.ward.calls().count() <= MAX_WAITING + 2 * MAX_LEFT_OVER_FOR_STOP, "{}", base.ward.calls().count());
     }
 
-    /// Told to end, and with nothing from outside but ends of hooks that obey signals, it comes to its end.
+    /// Orders a shutdown, and checks that it completes with no input other than timers and the exits of killed hooks.
     fn finish(&mut self) {
         let end = Input::Order(Order::End { reason: String::new(), successor: None });
         if !self.ended {

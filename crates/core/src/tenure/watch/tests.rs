@@ -8,7 +8,7 @@ use crate::testing::worker::{Action, Input};
 use crate::testing::{ms, s};
 use crate::types::{Role, State};
 
-/// A node whose resource is watched, just after a heartbeat.
+/// A node whose resource is monitored, just after a heartbeat.
 fn watched(role: Role) -> Cluster {
     let mut cluster = Cluster::new(role, &["b", "c"], "", "pidfile /run/r.pid");
     cluster.wait(s(3));
@@ -42,7 +42,7 @@ fn a_loss_that_is_noticed_is_mended_in_the_middle_of_a_heartbeat() {
     cluster.give(Input::Noticed);
     assert_eq!(calls(&cluster), [Hook::Status, Hook::Start, Hook::Status]);
     assert_eq!(cluster.bench.state(), State::Run);
-    // Until it is told that the new one is watched it looks at each heartbeat.
+    // Until the worker reports that it monitors the new instance, `status` runs at every heartbeat.
     cluster.take();
     cluster.wait(s(3));
     assert!(calls(&cluster).len() >= 2);

@@ -1,4 +1,4 @@
-//! Operators and other nodes that call the daemon, and what they are answered.
+//! Helpers that send requests to the daemon as an operator or a peer, and read its replies.
 
 use super::*;
 use crate::lease::{Ask, Kind};
@@ -50,7 +50,7 @@ impl DaemonBench {
         self.network(from, &Request::Status { resources: Vec::from([resource.to_string()]) })
     }
 
-    /// Both steps of a handshake; the name of the connection that the worker got.
+    /// Performs both steps of a handshake and returns the resulting session ID.
     pub(crate) fn connect(&mut self, from: &str, priority: i32) -> SessionId {
         let first = self.handshake(from, priority);
         let Some(Answer::Token(token)) = self.answer_to(first) else { panic!("no token: {:?}", self.actions) };
@@ -58,7 +58,7 @@ impl DaemonBench {
         self.hand_overs().pop().expect("handed over").1
     }
 
-    /// What was answered on a connection last.
+    /// Returns the last reply on a connection.
     pub(crate) fn reply_to(&self, conn: ConnId) -> Option<(List, bool)> {
         self.actions.iter().rev().find_map(|action| match action {
             Action::Reply { conn: to, message, keep } if *to == conn => Some((message.clone(), *keep)),
@@ -70,7 +70,7 @@ impl DaemonBench {
         Some(Answer::decode(&self.reply_to(conn)?.0).unwrap())
     }
 
-    /// The text of a refusal, and the priority beside it.
+    /// Returns the text and the priority of a refusal.
     pub(crate) fn refusal(&self, conn: ConnId) -> Option<(String, Option<i32>)> {
         match self.answer_to(conn)? {
             Answer::Refused { errmsg, priority } => Some((errmsg, priority)),
@@ -107,7 +107,7 @@ impl DaemonBench {
         }
     }
 
-    /// A node connects, and beats once.
+    /// Connects a peer and sends one heartbeat from it.
     pub(crate) fn peer(&mut self, node: &str, role: Role, priority: i32, state: State) -> ConnId {
         let conn = self.hello(node, Self::hello_of(node, role, priority));
         assert!(self.is_welcome(conn), "{:?}", self.actions);
@@ -137,7 +137,7 @@ impl DaemonBench {
         self.said(conn, &said);
     }
 
-    /// What a node was told since the last look.
+    /// Returns the heartbeat replies sent to a peer since the last check.
     pub(crate) fn heard(&self, conn: ConnId) -> Vec<Heard> {
         self.actions
             .iter()

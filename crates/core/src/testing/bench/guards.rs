@@ -1,4 +1,4 @@
-//! The guardians and their script. The daemon hears of the exit of a guardian when the test says so.
+//! The workers and the script of the daemon bench. The daemon learns of a worker's exit only when the test says so.
 
 use super::*;
 use crate::guardian::{self, Charge, Command, Guardian, Parting, Permit, Waiting};
@@ -6,17 +6,17 @@ use crate::guardian::{self, Charge, Command, Guardian, Parting, Permit, Waiting}
 #[derive(Default)]
 pub(crate) struct Host {
     guards: Vec<Guard>,
-    /// Guardians begin only when the test says so.
+    /// If set, workers start only when the test says so.
     pub(crate) is_late: bool,
-    /// This hook does not end by itself,
+    /// A hook that does not finish by itself.
     pub(crate) hangs: Option<Hook>,
-    /// nor by a signal.
+    /// If set, a hanging hook also ignores signals.
     pub(crate) is_deaf: bool,
-    /// Hooks that do nothing, end so, and print this.
+    /// Hooks that have no effect and finish with the given exit and output.
     pub(crate) answers: Vec<(Hook, Exit, Vec<String>)>,
     /// The resources that run here.
     pub(crate) running: BTreeSet<String>,
-    /// What was called since the last look.
+    /// The hooks started since the last check.
     pub(crate) hooks: Vec<Hook>,
 }
 
@@ -73,7 +73,7 @@ impl Host {
 }
 
 impl Charge {
-    /// The role before, when the script is told of the change.
+    /// Returns the previous role if the worker's first request runs the `role` hook.
     pub(crate) fn changed_from(&self) -> Option<Role> {
         self.first.commands.iter().find_map(|command| match command {
             Command::Run(Hook::Role { old, .. }, _) => Some(*old),
@@ -124,7 +124,7 @@ impl DaemonBench {
         self.for_guardian(self.host.find(id), actions);
     }
 
-    /// Each guardian does one thing; false: none has anything to do.
+    /// Lets each worker handle one input. Returns false if none had anything to do.
     pub(super) fn step_of_host(&mut self) -> bool {
         let mut is_busy = false;
         for at in 0..self.host.guards.len() {
@@ -169,7 +169,7 @@ impl DaemonBench {
         }
     }
 
-    /// The daemon is gone; those that wait for the next one.
+    /// Notifies the workers that the daemon is gone, and returns those that wait for the next one.
     pub(super) fn orphan(&mut self) -> BTreeMap<String, Waiting> {
         for guard in &mut self.host.guards {
             guard.id = None;
@@ -181,13 +181,13 @@ impl DaemonBench {
         all.map(|waiting| (waiting.resource.clone(), waiting)).collect()
     }
 
-    /// From now on guardians wait for their processes.
+    /// Makes workers start only when the test says so.
     pub(crate) fn late(mut self) -> Self {
         self.host.is_late = true;
         self
     }
 
-    /// The one that has waited begins.
+    /// Starts the delayed worker.
     pub(crate) fn begins(&mut self) {
         self.begin(self.worker());
         self.settle();
@@ -198,7 +198,7 @@ impl DaemonBench {
         self.give(Input::WorkerExited(id, exit));
     }
 
-    /// The process of a guardian is gone, which must have left.
+    /// Reports the exit of a worker to the daemon. The worker must already have finished.
     #[track_caller]
     pub(crate) fn ends(&mut self, id: WorkerId) {
         assert!(self.left().contains(&id), "it has not left: {:?}", self.told());
@@ -214,14 +214,14 @@ impl DaemonBench {
         self.ends(self.worker());
     }
 
-    /// The same, as soon as it has.
+    /// Waits until the worker has finished, then reports its exit to the daemon.
     #[track_caller]
     pub(crate) fn worker_ends_soon(&mut self) {
         self.within(s(30), Self::has_left);
         self.worker_ends();
     }
 
-    /// The resource dies, and cannot be started until the primary has given up.
+    /// Kills the resource, and makes every start fail until the primary has given up.
     #[track_caller]
     pub(crate) fn gives_up(&mut self) {
         self.host.running.clear();
@@ -230,7 +230,7 @@ impl DaemonBench {
         self.host.answers.clear();
     }
 
-    /// Guardians that have left, of which the daemon has not heard yet.
+    /// Returns the workers that have finished but whose exit the daemon has not seen yet.
     pub(crate) fn left(&self) -> Vec<WorkerId> {
         self.host.guards.iter().filter(|guard| guard.has_left).filter_map(|guard| guard.id).collect()
     }
@@ -243,13 +243,13 @@ impl DaemonBench {
         self.host.guards[self.host.find(self.worker())].guardian.as_ref().expect("it runs")
     }
 
-    /// What the guardian goes by.
+    /// Returns the worker's permit, including any extension.
     pub(crate) fn permit(&self) -> Option<Permit> {
         let prolonged = self.host.guards[self.host.find(self.worker())].prolonged.unwrap_or_default();
         self.guardian().permit().map(|permit| Permit { until: permit.until.max(prolonged), ..permit })
     }
 
-    /// Guardians that were started since the last look.
+    /// Returns the workers started since the last check.
     pub(crate) fn started(&self) -> Vec<(WorkerId, Charge)> {
         let start = |action: &Action| match action {
             Action::StartWorker { id, charge } => Some((*id, (**charge).clone())),
@@ -258,7 +258,7 @@ impl DaemonBench {
         self.actions.iter().filter_map(start).collect()
     }
 
-    /// How often a hook was called since the last look.
+    /// Returns how often a hook was started since the last check.
     pub(crate) fn calls(&self, hook: Hook) -> usize {
         self.host.hooks.iter().filter(|called| **called == hook).count()
     }
@@ -267,7 +267,7 @@ impl DaemonBench {
         self.host.running.contains(RESOURCE)
     }
 
-    /// Somebody else has started the resource here.
+    /// Marks the resource as already running here, started outside hastmon.
     pub(crate) fn running(mut self) -> Self {
         self.host.running.insert(RESOURCE.to_string());
         self
@@ -278,13 +278,13 @@ impl DaemonBench {
         self
     }
 
-    /// No hook hangs any more.
+    /// Lets the hanging hooks finish.
     pub(crate) fn go_on(&mut self) {
         self.host.hangs = None;
         self.settle();
     }
 
-    /// The hook ends that hangs for one resource.
+    /// Finishes the hanging hook of one resource.
     pub(crate) fn hook_ends(&mut self, name: &str) {
         self.host.end_hook(self.host.named(name));
         self.settle();

@@ -1,4 +1,5 @@
-//! The nodes that the daemon calls, `b` to `e`: secondaries that vote for it, unless the test says otherwise. They know no bundles.
+//! The simulated peers `b` to `e` to which the daemon connects. They are secondaries that vote for it unless the test
+//! says otherwise. They do not support bundles.
 
 use super::*;
 use crate::daemon::{LinkId, Loss};
@@ -7,26 +8,26 @@ use crate::pause::Pause;
 use crate::wire::peer::{Heard, Hello, Said, Welcome};
 
 pub(crate) struct Other {
-    /// Why it cannot be called.
+    /// If set, connections to this peer fail with this error.
     pub(crate) away: Option<Loss>,
-    /// It answers no beat; an original does not even answer a call.
+    /// If set, the peer answers no heartbeat. As a legacy node, it does not even answer a connection attempt.
     pub(crate) is_mute: bool,
-    /// Why it refuses its vote.
+    /// If set, the peer refuses its vote for this reason.
     pub(crate) refuses: Option<Refusal>,
-    /// The resources that wait for their turn there.
+    /// The resources that are waiting for a start slot on this peer.
     pub(crate) awaits: Vec<&'static str>,
-    /// The rest of its answers.
+    /// The template for the peer's heartbeat replies.
     pub(crate) says: Heard,
 }
 
 pub(super) struct Link {
     node: String,
     resource: String,
-    /// The last beat, with its question until that is answered.
+    /// The last heartbeat, including its vote request until that is answered.
     beat: (u64, Option<Ask>, Option<Pause>),
 }
 
-/// Something that the daemon has said to a node.
+/// A message that the daemon has sent to a peer.
 pub(crate) struct Sent {
     pub(crate) at: Instant,
     pub(crate) to: String,
@@ -37,9 +38,9 @@ pub(crate) struct Sent {
 pub(crate) struct Others {
     nodes: BTreeMap<String, Other>,
     pub(super) links: BTreeMap<LinkId, Link>,
-    /// Why no new connection is made.
+    /// If set, all new connections fail with this error.
     pub(crate) turns_away: Option<Loss>,
-    /// Since the last look.
+    /// The messages sent since the last check.
     pub(crate) sent: Vec<Sent>,
 }
 
@@ -79,7 +80,7 @@ impl Other {
         (self.says.role, self.says.state) = (role, state);
     }
 
-    /// This node renews its lease there.
+    /// Makes this peer report that `holder` has renewed its vote.
     pub(crate) fn is_bound_to(&mut self, holder: &str) {
         (self.says.bound, self.says.bound_for, self.says.bound_holds) = (Some(holder.to_string()), s(4), true);
     }
@@ -172,7 +173,8 @@ impl Others {
 }
 
 impl DaemonBench {
-    /// Something changes on the nodes of these names. Where they are connected the daemon hears of it at once: they answer the last beat anew.
+    /// Modifies the named peers. Connected peers answer their last heartbeat again, so the daemon learns of the change
+    /// at once.
     pub(crate) fn on(&mut self, nodes: &str, change: impl Fn(&mut Other)) {
         for node in nodes.split_whitespace() {
             let other = self.others.nodes.get_mut(node).unwrap();
@@ -187,7 +189,7 @@ impl DaemonBench {
         self.settle();
     }
 
-    /// They are out of reach from now on. The daemon knows why when it has called them again.
+    /// Makes the named peers unreachable. The daemon learns the reason when it next connects to them.
     pub(crate) fn lose(&mut self, nodes: &str, why: &str) {
         self.on(nodes, |other| other.away = Some(Loss::Failed(why.to_string())));
     }
@@ -197,13 +199,13 @@ impl DaemonBench {
         self
     }
 
-    /// They are back, and a heartbeat passes in which they are called.
+    /// Makes the named peers reachable again, and waits one heartbeat so that the daemon reconnects.
     pub(crate) fn regain(&mut self, nodes: &str) {
         self.on(nodes, |other| other.away = None);
         self.wait(s(1));
     }
 
-    /// The epoch for which it has asked for votes first since the last look.
+    /// Returns the epoch of the daemon's first vote request since the last check.
     pub(crate) fn stands_for(&self) -> Option<u64> {
         Some(self.others.sent.iter().find_map(Sent::asks_for_vote)?.epoch)
     }
@@ -216,7 +218,7 @@ impl DaemonBench {
         self.others.sent.iter().any(|sent| sent.said == *said)
     }
 
-    /// What it has given back since the last look.
+    /// Returns the release that the daemon has sent since the last check.
     pub(crate) fn released(&self) -> Option<&Release> {
         self.others
             .sent
@@ -224,7 +226,7 @@ impl DaemonBench {
             .find_map(|sent| if let Said::Release(release) = &sent.said { Some(release) } else { None })
     }
 
-    /// For whom.
+    /// Returns the successor named in that release.
     pub(crate) fn successor(&self) -> Option<&str> {
         self.released()?.successor.as_deref()
     }

@@ -1,4 +1,5 @@
-//! The processes beside a daemon: guardians and scripts. No two calls for a resource may run side by side, and no resource on two nodes.
+//! The workers and scripts of each node in the test cluster. This module asserts that two hooks of a resource never
+//! overlap, and that no resource runs on two nodes.
 
 use alloc::collections::BTreeSet;
 
@@ -6,25 +7,25 @@ use super::*;
 use crate::daemon::Checked;
 use crate::guardian::{self, Guardian, Waiting};
 
-/// How long a call of the daemon takes to die.
+/// How long a cancelled `status` run of the daemon takes to exit.
 const DYING: Duration = ms(20);
 
 #[derive(Default)]
 pub(crate) struct Host {
     guards: BTreeMap<String, Guard>,
-    /// The calls of the daemon that run, and for which resources.
+    /// The daemon's `status` runs in progress, with their resources.
     pub(crate) checks: BTreeMap<u64, String>,
     /// The resources that run here.
     pub(crate) running: BTreeSet<String>,
     /// The resources whose `start` fails here.
     pub(crate) cannot_start: BTreeSet<String>,
-    /// What guardians have called.
+    /// The hooks that workers have run.
     pub(crate) hooks: Vec<Hook>,
-    /// This hook takes so long.
+    /// A hook that takes the given time.
     pub(crate) slow: Option<(Hook, Duration)>,
-    /// What the script prints.
+    /// The output of the script.
     pub(crate) output: Vec<String>,
-    /// To watch a resource does for so long.
+    /// How long a watch on the resource remains sufficient.
     pub(crate) watches: Duration,
 }
 
@@ -33,7 +34,7 @@ struct Guard {
     guardian: Box<Guardian>,
     prolonged: Option<Instant>,
     call: Option<u64>,
-    /// It is frozen, and this waits for it.
+    /// If set, the worker is frozen and these inputs are queued for it.
     unread: Option<Vec<guardian::Input>>,
 }
 
@@ -71,7 +72,7 @@ impl Host {
 }
 
 impl Net {
-    /// Until when the guardian on `a` lets a resource run.
+    /// Returns when the permit of the worker on `a` ends.
     pub(crate) fn permit_ends(&self, name: &str) -> Instant {
         let guard = &self.nodes[A].host.guards[name];
         guard.guardian.permit().unwrap().until.max(guard.prolonged.unwrap_or_default())
@@ -86,7 +87,7 @@ impl Net {
         unread.into_iter().for_each(|input| self.tell(at, name, input));
     }
 
-    /// Something happens to a guardian.
+    /// Delivers an input to a worker.
     pub(crate) fn tell(&mut self, at: usize, name: &str, input: guardian::Input) {
         let Some(guard) = self.nodes[at].host.guards.get_mut(name) else { return };
         if let Some(unread) = &mut guard.unread {
@@ -154,7 +155,7 @@ impl Net {
         self.nodes[at].host.guards.get_mut(name)
     }
 
-    /// The process of a guardian is gone.
+    /// Removes a worker and reports its exit to the daemon.
     pub(crate) fn exits(&mut self, at: usize, name: &str, exit: WorkerExit) {
         if let Some(id) = self.nodes[at].host.guards.remove(name).unwrap().id {
             self.post(at, s(0), Input::WorkerExited(id, exit));

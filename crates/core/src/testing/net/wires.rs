@@ -1,17 +1,17 @@
-//! The connections between the daemons. The handshake is that both have the same key.
+//! The simulated connections between the daemons. A handshake succeeds if both sides have the same key.
 
 use super::*;
 use crate::config::Key;
 use crate::daemon::{LinkCall, LinkId, Loss};
 
-/// The daemon that is called knows it by its place in the list.
+/// A simulated connection. The receiving daemon identifies it by its index in the list.
 pub(crate) struct Wire {
     from: usize,
     to: usize,
     link: LinkId,
     key: Option<Key>,
     is_open: bool,
-    /// Nothing gets through, and nobody is told.
+    /// If set, all messages are dropped and neither side is notified.
     is_silent: bool,
 }
 
@@ -22,7 +22,7 @@ impl Net {
         all.map(|(wire, conn)| (wire.link, ConnId(conn))).collect()
     }
 
-    /// The connections of a node die without a word.
+    /// Makes all connections of a node drop their messages silently.
     pub(crate) fn silence(&mut self, at: usize) {
         self.wires.iter_mut().for_each(|wire| wire.is_silent |= wire.from == at || wire.to == at);
     }
@@ -32,7 +32,7 @@ impl Net {
         self.nodes[at].is_cut_off = true;
     }
 
-    /// The connections of a node break, and both ends hear of it.
+    /// Resets all connections of a node, and notifies both ends.
     pub(crate) fn reset(&mut self, at: usize) {
         for (_, conn) in [A, B, C].map(|other| [self.links(at, other), self.links(other, at)].concat()).concat() {
             self.forth(conn, Input::Gone { conn, why: None });

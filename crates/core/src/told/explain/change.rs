@@ -1,4 +1,4 @@
-//! What it would take for a resource to run elsewhere, as each role sees that.
+//! Explains, for each role, what would make the resource run elsewhere.
 
 use alloc::format;
 use alloc::string::{String, ToString};
@@ -14,7 +14,7 @@ use crate::types::State;
 use crate::wire::detail::Protection;
 
 impl Subject<'_> {
-    /// What to do when too few nodes are in reach.
+    /// Returns advice for the case that no quorum is reachable.
     fn without_majority(&self) -> String {
         let (name, me) = (self.name(), self.me());
         let is_alone = reserve::reserve(self.now, self.supervisor).is_some_and(|r| r.is_alone(self.detail.voters));
@@ -26,7 +26,7 @@ impl Subject<'_> {
         )
     }
 
-    /// Of two nodes the other one, whose vote counts though it is away.
+    /// Two-node cluster: returns the absent peer if its vote is assumed.
     fn stands_for(&self) -> Option<&str> {
         self.supervisor.members()?.stands_for()
     }
@@ -81,7 +81,7 @@ impl Subject<'_> {
         change
     }
 
-    /// Nodes that answer this one, have a part in it, and do not call.
+    /// Returns the nodes that reply to this node and are not in the role `init`, but have no inbound session here.
     fn callees(&self) -> Vec<&str> {
         let lease = self.supervisor.members();
         let words = self.supervisor.peers().words(self.now, self.supervisor.settings());
@@ -92,7 +92,7 @@ impl Subject<'_> {
             .collect()
     }
 
-    /// Who takes over if this primary fails, and who does not, as they say.
+    /// Explains which secondaries would take over if this primary failed, according to their own reports.
     fn successors(&self) -> Vec<String> {
         let (name, me, settings) = (self.name(), self.me(), self.supervisor.settings());
         let callees = self.callees();
@@ -181,7 +181,7 @@ impl Subject<'_> {
         change
     }
 
-    /// Among originals they decide.
+    /// Describes the complaint count, which triggers the takeover in legacy mode.
     fn complaints_heard(&self) -> String {
         let (me, settings) = (self.me(), self.supervisor.settings());
         let count = complaints(self.supervisor.complaints(self.now));

@@ -1,4 +1,4 @@
-//! That a resource is paused, and what follows from votes that are kept for a node that is not heard.
+//! Explains a pause, and the effect of votes that are pinned to a silent node.
 
 use alloc::format;
 use alloc::string::{String, ToString};
@@ -15,7 +15,7 @@ impl Subject<'_> {
         format!("hastmonctl resume {} on any node", self.name())
     }
 
-    /// That it is paused, what that means, and how it ends.
+    /// Explains that the resource is paused, what that means, and how the pause ends.
     pub(super) fn paused(&self) -> Vec<String> {
         if !self.supervisor.is_paused() {
             return Vec::new();
@@ -51,13 +51,13 @@ impl Subject<'_> {
         sentences
     }
 
-    /// A primary that is missing is turned off when the pause is over.
+    /// Whether a missing primary will be fenced when the pause ends.
     fn fences_after_pause(&self) -> bool {
         let settings = self.supervisor.settings();
         self.supervisor.is_paused() && settings.fence.is_some() && settings.auto_takeover
     }
 
-    /// The vote of this node is kept for that one, which is not heard.
+    /// Returns the silent node to which this node's vote is pinned, if any.
     pub(super) fn absent(&self) -> Option<String> {
         match whereabouts(self.now, self.supervisor, &self.detail) {
             Whereabouts::Left(holder) | Whereabouts::MayRun(holder) => {
@@ -68,7 +68,7 @@ impl Subject<'_> {
         }
     }
 
-    /// What follows from that, and what to do.
+    /// Explains how the vote pinned to `holder` blocks a takeover, and what to do about it.
     pub(super) fn holds_back(&self, holder: &str) -> String {
         let settings = self.supervisor.settings();
         let standby = standby(self.now, self.supervisor);

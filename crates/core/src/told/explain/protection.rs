@@ -1,4 +1,4 @@
-//! What keeps a resource from running twice, and how many nodes may fail.
+//! Explains what prevents a resource from running twice, and how many nodes may fail.
 
 use alloc::format;
 use alloc::string::{String, ToString};
@@ -10,7 +10,7 @@ use crate::told::reserve::{self, Lack, Lacking};
 use crate::wire::detail::Protection;
 
 impl Subject<'_> {
-    /// How many nodes may fail, and who cannot be counted on.
+    /// Explains how many nodes may fail, and which nodes have problems.
     fn reserve(&self) -> Vec<String> {
         let Some(reserve) = reserve::reserve(self.now, self.supervisor) else { return Vec::new() };
         let reach = capital(&self.reach());
@@ -20,7 +20,7 @@ impl Subject<'_> {
             (_, 0) => format!("{reach}: no further node may fail."),
             (_, may_fail) => format!("{reach}: {may_fail} more may fail."),
         }]);
-        // What this node itself would do is said below.
+        // A later section explains whether this node itself would take over.
         let is_told = |lacking: &&Lacking| lacking.node == self.me() && lacking.what == Lack::Takeover;
         let lacking = reserve.lacking.iter().filter(|lacking| !is_told(lacking));
         sentences.extend(lacking.map(|lacking| format!("{} {}.", lacking.node, lacking.in_words())));
@@ -42,7 +42,7 @@ impl Subject<'_> {
                                    hastmon 0.3 knows no lease."
                     .to_string()]);
             }
-            // Of two hosts the one that is left does without the vote of the other one.
+            // With two nodes and fencing, the surviving node needs no vote from the other.
             _ if is_fenced_pair(self.supervisor.settings()) => sentences.push(format!(
                 "Who runs it must have both votes ({}), or have had the other host turned off by the fence script, so two nodes cannot run it at \
                  once.",

@@ -1,4 +1,5 @@
-//! Heartbeat 1 s, complaint_count 3, lease 3 s, stop 1 s; nodes a (here), b and c.
+//! Tests for `explain`. Settings: heartbeat 1 s, `complaint_count` 3, lease 3 s, stop budget 1 s; nodes a (local), b
+//! and c.
 
 use super::*;
 use crate::daemon::Input;
@@ -10,7 +11,8 @@ use crate::time::Duration;
 use crate::wire::peer::Said;
 use crate::wire::request::Request;
 
-/// With so many nodes in reach, and a script that brings it as near to this state as the role lets it.
+/// Creates a node with `in_reach` reachable nodes, and a script that brings the resource as close to `state` as the
+/// role allows.
 fn of(role: Role, state: State, in_reach: usize) -> DaemonBench {
     let mut bench = DaemonBench::with_lease("", "").without(["b c", "c", ""][in_reach - 1]);
     bench.on("b c", |other| other.says.epoch = 6);
@@ -118,7 +120,7 @@ fn a_part_that_is_missing_is_not_taken_for_a_status_that_has_said_nothing() {
 #[test]
 fn since_when_and_why_it_runs_here_is_said() {
     let mut bench = of(Role::Primary, State::Run, 3);
-    // The clock of the bench says 2027-01-15 08:00:00 at any time.
+    // The wall clock of the test bench always reads 2027-01-15 08:00:00.
     bench.wait(s(3600));
     says(&explained(&bench).why, "a became primary at 2027-01-15 07:00:00 UTC: asked by hastmonctl.");
 }
@@ -180,7 +182,7 @@ fn a_vote_that_is_kept_after_the_pause_says_whom_to_bring_back() {
         "a takes over only when b has given back the votes that are kept for it, or is fenced.",
     );
     assert!(explained(&bench).change.iter().all(|sentence| !sentence.contains("as soon as a majority has free votes")));
-    // A role is refused during a pause.
+    // Role changes are refused during a pause, so the advice must include `resume`.
     pause(&mut bench, None);
     says(&explained(&bench).paused, "ends it; but no other node starts r then before b is back.");
     says(&explained(&bench).why, "hastmonctl resume r, then hastmonctl role --force primary r.");
@@ -254,7 +256,7 @@ fn the_end_of_a_pause_is_said_to_turn_a_missing_primary_off_where_it_does() {
     }
 }
 
-/// What `status` says is wrong, and whether the resource may run unseen.
+/// Returns whether the resource may be running unseen, and the problems that `status` reports.
 fn troubles(bench: &DaemonBench) -> (bool, Vec<String>) {
     let detail = bench.detail();
     (detail.is_unsure, detail.troubles.into_iter().map(|trouble| trouble.text).collect())
@@ -266,7 +268,7 @@ fn a_node_that_is_cut_off_does_not_say_that_nothing_runs() {
     assert!(troubles(&bench).0);
     assert_eq!(troubles(&bench).1[0], "not known here whether it runs elsewhere");
     says(&explained(&bench).why, "a does not know whether r runs elsewhere: no primary is connected to it, and 1 of 3");
-    // It has a majority with c, whose vote is renewed by b.
+    // This node has a quorum together with c, whose vote b keeps renewing.
     bench.on("c", |c| c.is_bound_to("b"));
     bench.regain("c");
     assert!(troubles(&bench).0);
@@ -275,10 +277,10 @@ fn a_node_that_is_cut_off_does_not_say_that_nothing_runs() {
         &explained(&bench).why,
         "b may run r, and is not heard by a. It had the lease a moment ago, as other nodes say.",
     );
-    // A primary that has lost the lease may have a successor.
+    // A primary that has lost the lease may have been replaced.
     let bench = of(Role::Primary, State::Stopped, 1);
     assert!(troubles(&bench).0 && troubles(&bench).1.contains(&"not known here whether it runs elsewhere".to_string()));
-    // Nobody has the lease: that is known by a majority.
+    // A quorum knows that no node holds the lease.
     assert_eq!(troubles(&of(Role::Secondary, State::Stopped, 2)).1[0], "no primary");
     assert!(!troubles(&of(Role::Secondary, State::Stopped, 2)).0);
 }
@@ -335,7 +337,7 @@ fn a_difference_that_values_do_not_show_is_said_in_words_with_what_to_do() {
     assert!(parts.starts_with("what the resource is made of (the lines address, ") && parts.ends_with(copy), "{parts}");
     assert_eq!(of("friend", "b", "digest b89c95cb").in_words(), format!("friend {copy}"));
     assert_eq!(of("lease", "3s", "9s").in_words(), "lease is 3s here and 9s on b");
-    // The line in which all that is wrong has its place.
+    // The difference also appears in the list of problems.
     let mut bench = of_parts("process /bin/one");
     let b = bench.peer("b", Role::Secondary, 100, State::Stopped);
     let shared = of_parts("process /bin/other").daemon.resources()[0].settings().shared.clone();
@@ -365,7 +367,7 @@ fn who_runs_it_elsewhere_is_named() {
     }
 }
 
-/// The prediction comes true: a moment before the silence is long enough nothing happens, then it stands.
+/// The prediction is accurate: nothing happens just before the silence limit, and the node campaigns at the limit.
 #[test]
 fn a_secondary_says_after_which_silence_it_takes_over_and_does() {
     for (count, limit) in [(3, s(3)), (0, s(2)), (7, s(7))] {
@@ -403,7 +405,7 @@ fn who_holds_off_after_starts_in_vain_names_the_command_that_ends_that_and_it_do
     assert!(!explained(&bench).change.iter().any(|sentence| sentence.contains(now)));
 }
 
-/// The worker of b runs on without its daemon, and renews its lease here.
+/// Node b renews its lease here, but does not accept connections.
 #[test]
 fn a_primary_whose_daemon_is_dead_is_heard_and_not_said_to_be_out_of_reach() {
     let mut bench = DaemonBench::with_lease("", "");
@@ -447,7 +449,7 @@ fn a_node_whose_file_differs_is_named_with_the_setting_until_it_has_the_same() {
     assert_eq!(bench.line("configuration"), None);
 }
 
-/// After a power cut of both, say: it has the other one turned off only when it has heard it since.
+/// A node fences its peer only if it has heard from it since starting, which matters after both have lost power.
 #[test]
 fn one_of_two_hosts_promises_to_have_the_other_one_turned_off_only_when_it_does() {
     let mut bench = DaemonBench::bound_to_b("fence /off", s(64), true).without("b").in_role(Role::Secondary);

@@ -1,4 +1,4 @@
-//! Why a resource runs where it runs, or why nobody runs it, as each role sees that.
+//! Explains, for each role, why a resource runs where it does or not at all.
 
 use alloc::format;
 use alloc::string::{String, ToString};
@@ -12,7 +12,7 @@ use crate::types::{Role, State};
 use crate::wire::detail::Protection;
 
 impl Subject<'_> {
-    /// Where it runs, as far as another node than this one is concerned.
+    /// Explains whether another node runs the resource.
     fn where_else(&self) -> String {
         let (name, me) = (self.name(), self.me());
         let holder = match whereabouts(self.now, self.supervisor, &self.detail) {
@@ -67,12 +67,13 @@ impl Subject<'_> {
         }
     }
 
-    /// Nodes of which there is only what they said before.
+    /// Describes the silent nodes, for which only their last report is known.
     pub(super) fn silent(&self) -> Vec<String> {
         let rests = self.supervisor.settings().heartbeat_interval * REST_BEATS;
         let silent = self.detail.nodes.iter().filter_map(|node| Some((&node.node, node.was?)));
         let told = silent.map(|(node, (role, state, silent_for))| {
-            // The end of a link is not seen: what is counted began before it.
+            // The moment at which the link failed is unknown. The silence is counted from the last message, which came
+            // earlier.
             let since = match role {
                 Role::Primary => String::new(),
                 _ => format!(" It speaks every {rests:?} when all is well, so it was lost up to {rests:?} after that."),
@@ -86,7 +87,7 @@ impl Subject<'_> {
         told.collect()
     }
 
-    /// The calls that keep it from running, or from being stopped, with the lines that the script printed last.
+    /// Lists the failed hooks that prevent the resource from running or stopping, with their last output.
     pub(super) fn script(&self) -> Vec<String> {
         let mut said = Vec::new();
         for failure in self.supervisor.failures(self.now) {
@@ -107,7 +108,7 @@ impl Subject<'_> {
             "{name} is not to run on {me}, but stop has failed: it MAY STILL RUN there, also beside another node. Mend the script, or stop it by \
              hand; {me} tries again every few seconds."
         );
-        // Of what has left the file this node hears no more.
+        // This node receives no more information about a resource that was removed from the configuration.
         [here].into_iter().chain((!self.supervisor.is_leaving()).then(|| self.where_else())).collect()
     }
 

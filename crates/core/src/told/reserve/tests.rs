@@ -1,4 +1,5 @@
-//! What may fail now, as a sees it, which is primary and runs it; b is secondary, c a watchdog.
+//! Tests for the redundancy report on node a, which is primary and runs the resource. Node b is secondary and c is a
+//! witness.
 
 use super::*;
 use crate::daemon::Input;
@@ -23,7 +24,7 @@ fn cluster(b: Option<Role>, missing: &[(&str, &str)]) -> DaemonBench {
     bench
 }
 
-/// How many may fail, and what is missing.
+/// Returns how many nodes may fail, and the problems of the nodes.
 fn of(bench: &DaemonBench) -> (u32, Vec<String>) {
     let reserve = reserve(bench.now, &bench.daemon.resources()[0]).unwrap();
     (reserve.may_fail, reserve.lacking.iter().map(|of| format!("{} {}", of.node, of.in_words())).collect())
@@ -67,7 +68,7 @@ fn a_standby_that_was_given_the_role_init_is_named_though_no_worker_of_it_calls(
     let detail = bench.detail();
     assert!(detail.troubles.iter().any(|trouble| trouble.text == told), "{:?}", detail.troubles);
     assert_eq!(detail.nodes[1].role, Some(Role::Init), "it is there, and `check` does not miss it");
-    // Beside one that takes over it may be meant to be so.
+    // The role `init` may be intentional if another node can take over.
     let mut bench = cluster(None, &[]);
     bench.on("c", |c| c.says.role = Role::Init);
     bench.peer("b", Role::Secondary, 100, State::Stopped);

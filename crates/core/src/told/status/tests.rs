@@ -48,7 +48,7 @@ fn a_forced_primary_is_called_so() {
     assert!(line(&bench, "protection").starts_with("none: forced by an operator"), "{:?}", bench.lines());
 }
 
-/// A node that has just been started, with what it finds on disk.
+/// Creates a node that has just started, with the given vote record on disk.
 fn started(found: Option<(&str, u64)>) -> DaemonBench {
     let mut bench = DaemonBench::without_record(lease_config(&["b", "c"], "", ""));
     let voters = Voters::new(["a", "b", "c"].map(String::from));
@@ -87,7 +87,7 @@ fn on_a_new_cluster_nothing_was_lost() {
     let [(node, told), ..] = &lacking[..] else { panic!("{lacking:?}") };
     assert_eq!(node, "a");
     assert!(told.contains("it has never voted, which is right on a new cluster") && !told.contains("lost"), "{told}");
-    // Its vote is had by who has won the lease without it.
+    // A holder that won the lease without this node gets its vote at once.
     let mut bench = bench;
     let b = bench.peer("b", Role::Primary, 100, State::Run);
     bench.beat(b, 2, State::Run, Some(DaemonBench::ask_of("b", Kind::Renew, 5)));
@@ -130,7 +130,7 @@ fn a_primary_that_has_fallen_silent_is_told_as_what_it_was() {
     assert_eq!((bench.line("silent"), seen(&bench).runs_on.as_deref()), (None, Some("b")));
 }
 
-/// It rests, and speaks at every third heartbeat: that a link was cut is heard later.
+/// An idle node sends only every third heartbeat, so a cut link is noticed later.
 #[test]
 fn of_a_silent_node_explain_says_when_it_was_heard_last() {
     let mut bench = of(Role::Primary, "");

@@ -1,4 +1,4 @@
-//! Fields of a message that must be there, or are not so when they are left out.
+//! Helpers that read required message fields and convert durations for the wire.
 
 use alloc::borrow::ToOwned;
 use alloc::string::String;
@@ -9,10 +9,10 @@ use crate::types::{Role, State};
 use crate::wire::Lacks;
 use crate::wire::nv::List;
 
-/// The longest hold: lease and stop budget of the longest configuration, with room for rounding.
+/// The longest valid hold: the maximum configurable lease plus stop budget, with a margin for rounding.
 pub(super) const MAX_SPAN: Duration = Duration::from_secs(MAX_DURATION.as_secs() + 1);
 
-/// Rounded up: a vote that binds for less than was asked would be a danger.
+/// Converts to microseconds, rounding up. A vote that is bound for less time than requested would be unsafe.
 pub(super) fn micros(span: Duration) -> u64 {
     u64::try_from(span.as_nanos().div_ceil(1000)).unwrap_or(u64::MAX)
 }
@@ -29,7 +29,8 @@ pub(super) fn u64_of(list: &List, name: &str) -> Result<u64, Lacks> {
     list.u64(name).ok_or_else(|| Lacks::field(name))
 }
 
-/// A time for which a vote shall be bound. No configuration has a longer one: it would be bound for ever, and on disk.
+/// Reads the time for which a vote is to be bound. Rejects values that no configuration allows, because they would bind
+/// the vote practically forever, on disk as well.
 pub(super) fn span_of(list: &List, name: &str) -> Result<Duration, Lacks> {
     let span = Duration::from_micros(u64_of(list, name)?);
     (span <= MAX_SPAN).then_some(span).ok_or_else(|| Lacks::field(name))

@@ -1,4 +1,4 @@
-//! Messages of protocol 1 are read as they were written, and no other bytes do harm.
+//! Tests that protocol 1 messages round-trip and that arbitrary input is handled safely.
 
 use super::fields::MAX_SPAN;
 use super::*;
@@ -16,7 +16,7 @@ fn nodes() -> impl Strategy<Value = Voters> {
     vec(name(), 0..MAX_VOTERS).prop_map(Voters::new)
 }
 
-/// The wire has microseconds.
+/// Generates durations with microsecond precision, as on the wire.
 fn span() -> impl Strategy<Value = Duration> {
     (0..=MAX_SPAN.as_secs() * 1_000_000).prop_map(Duration::from_micros)
 }
@@ -165,7 +165,7 @@ fn any_hello() -> impl Strategy<Value = Hello> {
     )
 }
 
-/// Names that mean something here, values that need not.
+/// Generates lists with real field names and arbitrary values.
 fn any_list() -> impl Strategy<Value = List> {
     const NAMES: [&str; 38] = [
         "forced",
@@ -251,7 +251,7 @@ proptest! {
     fn any_list_is_a_message_or_an_error(list in any_list()) {
         let _ = Hello::decode(&list);
         let _ = Welcome::decode(&list);
-        // What is read is said again in the same way: nothing is half read.
+        // A decoded message must round-trip, which shows that nothing was decoded only in part.
         if let Ok(said) = Said::decode(&list, "a") {
             prop_assert_eq!(Said::decode(&said.encode(), "a"), Ok(said));
         }

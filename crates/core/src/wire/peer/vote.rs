@@ -1,4 +1,4 @@
-//! The question for a vote, and the verdict, as fields of a message.
+//! Encodes and decodes vote requests and vote replies as message fields.
 
 use alloc::borrow::ToOwned;
 use alloc::string::String;
@@ -10,7 +10,7 @@ use crate::time::Duration;
 use crate::wire::Lacks;
 use crate::wire::nv::{List, nth};
 
-/// Nodes that may vote for a resource: more make no message.
+/// Maximum number of voters of a resource. Further entries in a message are not read.
 pub(super) const MAX_VOTERS: usize = crate::config::MAX_NODES;
 
 const ASK_VOTE: u8 = 1;

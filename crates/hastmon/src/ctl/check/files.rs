@@ -1,4 +1,4 @@
-//! The files that a configuration names on this node: the scripts, and the state directory. Looks, and changes nothing.
+//! Checks the files that a configuration refers to on this node: the scripts and the state directory. Changes nothing.
 
 use std::fs::{self, Metadata};
 use std::io;
@@ -12,12 +12,12 @@ use crate::os::filesystem;
 use crate::script::file::ScriptFile;
 use crate::store;
 
-/// The bits of a mode that let somebody run the file.
+/// The mode bits for execute permission.
 const MAY_RUN: u32 = 0o111;
-/// The bit of a mode that lets the group change the file.
+/// The mode bit for write access by the group.
 const GROUP_MAY_WRITE: u32 = 0o020;
 
-/// Where what must outlive the daemon is kept.
+/// Checks the permissions and the file system of the state directory.
 pub(super) fn look_at_statedir(path: &Path, found: &mut Findings) {
     let shown = path.display();
     match fs::metadata(path) {
@@ -40,14 +40,14 @@ pub(super) fn look_at_statedir(path: &Path, found: &mut Findings) {
                 return found
                     .error(format!("statedir {shown} is a link to a directory that does not exist: create that"));
             }
-            // Of what is missing the daemon makes the last part alone.
+            // The daemon creates only the last component of a missing path.
             if !std::path::absolute(path).is_ok_and(|path| path.parent().is_some_and(Path::is_dir)) {
                 return found.error(format!("statedir {shown}: the directory in which it is to be does not exist"));
             }
         }
         Err(error) => return found.error(format!("statedir {shown}: {error}")),
     }
-    // The directory, or the one in which it is to be.
+    // Check the file system of the directory, or of its nearest existing ancestor.
     let Some(Ok(system)) = path.ancestors().find(|path| path.exists()).map(filesystem::of) else { return };
     if system.is_memory {
         found.warning(format!(
@@ -70,7 +70,7 @@ pub(super) fn look_at_statedir(path: &Path, found: &mut Findings) {
     }
 }
 
-/// A script of a resource; `what`: the parameter that names it; `line`: where that stands, as the beginning of a message.
+/// Checks one script of a resource. `what`: the parameter that names it. `line`: the location prefix for messages.
 pub(super) fn look_at_script(resource: &Resource, (what, path): (&str, &str), line: &str, found: &mut Findings) {
     let place = format!("{line}{}: {what} {path}", resource.name);
     let mode = |file: &Metadata| file.permissions().mode();
@@ -90,7 +90,7 @@ pub(super) fn look_at_script(resource: &Resource, (what, path): (&str, &str), li
     if filesystem::of(Path::new(path)).is_ok_and(|system| system.is_noexec) {
         found.error(format!("{place} is on a file system that is mounted noexec: nothing on it can be run"));
     }
-    // Who may not read it may run it nevertheless, if it is a program.
+    // An unreadable file is not an error: a binary can be run without read permission.
     let Ok(script) = ScriptFile::read(Path::new(path)) else { return };
     if let Some(fault) = script.fault() {
         found.error(format!("{place}: {fault}"));

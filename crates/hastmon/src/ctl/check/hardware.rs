@@ -1,4 +1,5 @@
-//! The timer of the hardware that resets this host (`hardware_watchdog`): what the daemon says of it, and whether it is there at all.
+//! Checks the hardware watchdog (`hardware_watchdog`): whether the device exists, and the status that the daemon
+//! reports.
 
 use std::path::Path;
 use std::time::Duration;
@@ -7,7 +8,7 @@ use super::Findings;
 use crate::feeder::TITLE;
 use crate::os::watchdog;
 
-/// `told`: what a daemon says that runs here. After how long the host is reset, when it is.
+/// Checks the device. `told`: the status from a running daemon. Returns the reset timeout if the watchdog is armed.
 pub(super) fn look(device: &str, told: Option<Result<Duration, String>>, found: &mut Findings) -> Option<Duration> {
     if watchdog::has_nowayout(Path::new(device)) {
         found.warning(format!(

@@ -1,4 +1,5 @@
-//! `hastmonctl check`: the configuration and all that it names on this node, and what follows from it. Looks, and changes nothing.
+//! `hastmonctl check`: checks the configuration and everything it refers to on this node, and reports the resulting
+//! failover behaviour. Changes nothing.
 
 mod control;
 mod files;
@@ -29,12 +30,12 @@ use crate::config_file::{LoadError, Source};
 use crate::ctl::client;
 use crate::script::file::why_it_cannot_start;
 
-/// The version of what `check --json` prints.
+/// The schema version of `check --json`.
 const SCHEMA: u32 = 1;
-/// The bit of a mode that lets others than its owner and group change the file.
+/// The mode bit for write access by others.
 const OTHERS_MAY_WRITE: u32 = 0o002;
 
-/// What is wrong, each told once.
+/// The errors and warnings found, without duplicates.
 #[derive(Debug, Default)]
 struct Findings {
     errors: Vec<String>,
@@ -53,37 +54,38 @@ impl Findings {
     }
 }
 
-/// Where something stands in the files, as the beginning of a message about it.
+/// Formats a source location as the prefix of a message.
 fn prefix(place: Option<&str>) -> String {
     place.map_or(String::new(), |place| format!("{place}: "))
 }
 
-/// What was found.
+/// The result of `hastmonctl check`.
 #[derive(Debug, Default)]
 pub(crate) struct Checked {
     file: PathBuf,
     node: String,
     /// Whether a daemon has answered.
     daemon: bool,
-    /// It runs with another file.
+    /// The daemon runs with a configuration that differs from the file.
     pub(crate) is_edited: bool,
     found: Findings,
     resources: Vec<(String, Consequences)>,
-    /// Of each resource that the daemon knows: who has the same nodes in its file.
+    /// For each resource that the daemon knows: which nodes have the same node list.
     progress: BTreeMap<String, String>,
-    /// Of each resource that the daemon looks after: how many nodes may fail at this moment.
+    /// For each resource that the daemon manages: how many nodes may fail right now.
     may_fail_now: BTreeMap<String, u32>,
     max_hooks: u32,
-    /// What the daemon says of the hardware watchdog.
+    /// The hardware watchdog status reported by the daemon.
     hardware_watchdog: Option<Result<Duration, String>>,
-    /// After how long the hardware resets this host when it stands still.
+    /// The time after which the hardware watchdog resets this host if it hangs.
     reset_after: Option<Duration>,
 }
 
-/// Checks everything, and gives the configuration that it has read. `control`: where the daemon is, if not where the configuration says; `run`: calls `status` of each script.
+/// Runs all checks and returns the loaded configuration with the result. `control` overrides the configured control
+/// socket. With `run`, each script's `status` is run.
 ///
 /// # Errors
-/// The file cannot be read, or is faulty.
+/// If the file cannot be read or has errors.
 pub(crate) fn check(source: &Source, control: Option<&Path>, run: bool) -> Result<(Config, Checked), LoadError> {
     let (config, warnings) = source.read()?;
     let places = source.places()?;
@@ -95,7 +97,7 @@ pub(crate) fn check(source: &Source, control: Option<&Path>, run: bool) -> Resul
         ..Checked::default()
     };
     checked.look_at_file(source, &config);
-    // The one in use, if a daemon says so: it may have been started with another one.
+    // Prefer the state directory that a running daemon reports: it may have been started with a different one.
     let about = client::about(control.unwrap_or(Path::new(&config.control)));
     let statedir = about.as_ref().map_or(&config.statedir, |about| &about.statedir);
     files::look_at_statedir(Path::new(statedir), &mut checked.found);
@@ -127,7 +129,7 @@ pub(crate) fn check(source: &Source, control: Option<&Path>, run: bool) -> Resul
     Ok((config, checked))
 }
 
-/// What the nodes of each resource have, and whom they know.
+/// For each resource: the settings and the address lists of its nodes.
 type Nodes = BTreeMap<String, (Vec<Node>, Vec<Acquainted>)>;
 
 impl Checked {
@@ -146,7 +148,7 @@ impl Checked {
         }
     }
 
-    /// `runs`: as which node a daemon runs here, and the digest of what it has.
+    /// Warns if the running daemon uses a different configuration. `runs`: its node name and configuration digest.
     fn look_whether_in_force(&mut self, config: &Config, runs: Option<(String, u64)>) {
         let other = runs.filter(|(node, digest)| *node == config.node && *digest != config.digest());
         if let Some((node, _)) = &other {
@@ -191,7 +193,7 @@ impl Checked {
         }
     }
 
-    /// What each node has, by reading the file as it does.
+    /// Loads the file as each node would, to get that node's settings.
     fn nodes(&mut self, source: &Source, config: &Config, names: &mut Names) -> Nodes {
         let mut read: BTreeMap<&str, Option<Config>> = BTreeMap::new();
         let mut nodes = Nodes::new();
@@ -219,7 +221,8 @@ impl Checked {
         nodes
     }
 
-    /// Who runs another file is known by a daemon that runs. `next`: what a reload would put into force here.
+    /// Adds the findings that need a running daemon, such as peers with a different configuration. `next`: the
+    /// configuration that a reload would apply.
     fn ask_daemon(&mut self, control: &Path, next: Option<&Config>) {
         let names = [hastmon_core::wire::request::ALL_RESOURCES.to_string()];
         let Ok(entries) = client::status(control, &names) else { return };
@@ -254,7 +257,7 @@ impl Checked {
             for way in &detail.lost_ways {
                 self.found.warning(format!("{} is not reached at {}: {}", way.node, way.address, way.why));
             }
-            // One that was taken out of the file has no use for it, and is named with the nodes.
+            // A removed node does not need the file, and is reported with the node list instead.
             let is_out = |node: &String| !detail.nodes.iter().any(|known| known.node == *node);
             for other in detail.differences.iter().filter(|other| !is_out(&other.node)) {
                 let what = match other.unreadable() {
@@ -269,14 +272,14 @@ impl Checked {
         }
     }
 
-    /// Errors and warnings alone, a line each.
+    /// Only the errors and warnings, one per line.
     pub(crate) fn complaints(&self) -> String {
         let lines =
             |what: &str, list: &[String]| list.iter().map(|line| format!("{what}: {line}\n")).collect::<String>();
         lines("warning", &self.found.warnings) + &lines("error", &self.found.errors)
     }
 
-    /// For people.
+    /// The report as human-readable text.
     pub(crate) fn text(&self) -> String {
         let mut text = format!("{} as node {}\n", self.file.display(), self.node);
         for (name, found) in &self.resources {
@@ -313,7 +316,7 @@ impl Checked {
         )
     }
 
-    /// For programs.
+    /// The report as JSON.
     pub(crate) fn json(&self) -> String {
         let resources: Vec<Value> =
             self.resources.iter().map(|(name, found)| json_of(name, found, self.may_fail_now.get(name))).collect();
@@ -332,7 +335,7 @@ impl Checked {
     }
 }
 
-/// `now`: how many nodes may fail at this moment, when that is known.
+/// Writes the forecast for one resource. `now`: how many nodes may fail right now, if known.
 fn write_consequences(text: &mut String, name: &str, found: &Consequences, now: Option<u32>) -> std::fmt::Result {
     let seconds = |span: Duration, more: &str| format!("{:.2} s{more}", span.as_secs_f64());
     let (nodes, list) = (found.nodes.len(), found.nodes.join(" "));
@@ -342,7 +345,7 @@ fn write_consequences(text: &mut String, name: &str, found: &Consequences, now: 
     if let Some(why) = &found.stays_down {
         row("power loss, or a killed daemon", format!("NOT started elsewhere: {why}"))?;
     } else {
-        // Of two nodes the other one has to be turned off first.
+        // With two nodes, the failed one must be fenced first.
         let limit = if nodes == 2 { " and what the fence script takes" } else { " at most" };
         row("power loss: started elsewhere after", seconds(found.takeover, limit))?;
         let killed = seconds(found.after_killed_daemon, &format!("{limit} (unless it is started again)"));
@@ -356,7 +359,7 @@ fn write_consequences(text: &mut String, name: &str, found: &Consequences, now: 
         row("a silent standby is turned off after", seconds(after, " at the earliest"))?;
     }
     let may_fail = if found.may_fail == 0 { "none".to_string() } else { format!("any {}", found.may_fail) };
-    // Of two nodes the one that is left has the other one turned off, and needs no vote of it.
+    // With two nodes, the survivor fences the other and does not need its vote.
     let needed = if nodes == 2 && found.may_fail > 0 { String::new() } else { format!("{} needed, ", found.needed) };
     let than_now = nodes::than_now(found.may_fail, now);
     row("nodes", format!("{nodes} ({list}); {needed}{may_fail} may fail{than_now}"))?;

@@ -1,5 +1,5 @@
-//! The addresses of a configuration as this host sees them: whether names have one, whether others can reach it where it listens, and whether
-//! they know the address that it calls from. Looks names up, and sends nothing to other nodes.
+//! Checks the configured addresses from this host: whether names resolve, whether peers can reach the listen address,
+//! and whether they accept this host's source address. Resolves names, but sends nothing to other nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -12,12 +12,12 @@ use tokio::net::TcpSocket;
 use super::Findings;
 use crate::net::{is_of, source_to, why_nobody_reaches};
 
-/// What names stand for on this host, each looked up once.
+/// A cache of resolved host names.
 #[derive(Debug, Default)]
 pub(super) struct Names(BTreeMap<String, Vec<IpAddr>>);
 
 impl Names {
-    /// The IP addresses of an address. A name service that is away for the moment is no error of the file.
+    /// Resolves an address. A failed lookup is only a warning, because DNS may be down temporarily.
     fn ips(&mut self, address: &Address, found: &mut Findings) -> Vec<IpAddr> {
         let name = match &address.host {
             Host::Ip(ip) => return vec![ip.to_canonical()],
@@ -39,7 +39,7 @@ impl Names {
         ips.iter().copied().filter(|ip| is_of(address.family, ip)).collect()
     }
 
-    /// Whom a node knows, by IP address where there is one.
+    /// The peer addresses that a node accepts, as IP addresses where they resolve.
     pub(super) fn acquainted(
         &mut self,
         node: &str,
@@ -60,7 +60,7 @@ impl Names {
     }
 }
 
-/// Whether the others can reach this node where it is to listen. `answers`: a daemon does that already.
+/// Checks that peers can reach this node's listen address. `answers`: a daemon is already running.
 pub(super) fn look_at_listen(config: &Config, names: &mut Names, answers: bool, found: &mut Findings) {
     let all_remotes = || config.resources.iter().flat_map(|resource| &resource.remotes);
     let are_elsewhere = all_remotes().any(|remote| names.ips(remote, found).iter().any(|ip| !ip.is_loopback()));
@@ -70,7 +70,7 @@ pub(super) fn look_at_listen(config: &Config, names: &mut Names, answers: bool, 
     let ips = names.ips(listen, found);
     let usable = ips.iter().find(|ip| try_to_bind(SocketAddr::new(**ip, 0)).is_ok());
     let Some(ip) = usable.or(ips.first()).copied() else {
-        // A daemon that runs remembers the last address of the name.
+        // A running daemon has cached the name's last address.
         if !answers {
             found.error(format!(
                 "listen {listen}: the name has no usable address, so hastmon cannot start: write an IP address"
@@ -90,7 +90,7 @@ pub(super) fn look_at_listen(config: &Config, names: &mut Names, answers: bool, 
             ));
         }
     }
-    // As the daemon does on a host without IPv6.
+    // Fall back to IPv4, as the daemon does on a host without IPv6.
     let is_missing = ip.is_unspecified()
         && is_of(listen.family, &Ipv4Addr::UNSPECIFIED.into())
         && try_to_bind(SocketAddr::new(ip, 0)).is_err();
@@ -123,7 +123,7 @@ fn look_at_metrics(config: &Config, answers: bool, found: &mut Findings) {
             "metrics {metrics}: `listen` has the same port, so there will be no metrics: choose another port"
         ));
     }
-    // A daemon that runs has the port itself.
+    // A running daemon already holds the port, so test only the address.
     if let Err(error) = try_to_bind(SocketAddr::new(*ip, if answers { 0 } else { *port })) {
         found.warning(format!(
             "metrics {metrics}: {error}, so there will be no metrics: choose an address of this host and a free port"
@@ -131,14 +131,15 @@ fn look_at_metrics(config: &Config, answers: bool, found: &mut Findings) {
     }
 }
 
-/// Nobody can connect to a socket that is bound and does not listen.
+/// Tests whether the address can be bound. The socket never listens, so nobody can connect to it.
 fn try_to_bind(address: SocketAddr) -> io::Result<()> {
     let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
     socket.set_reuseaddr(true)?;
     socket.bind(address)
 }
 
-/// Whether the others take the calls of this node. `nodes`: whom each node of the resource knows; `own`: the name of this one among them.
+/// Checks that the other nodes accept this node's connections. `nodes`: the address list of each node of the resource.
+/// `own`: this node's name.
 pub(super) fn look_at_calls(
     config: &Config,
     resource: &Resource,
@@ -173,7 +174,7 @@ pub(super) fn look_at_calls(
         let source = bound.unwrap_or(source).to_string();
         let is_known =
             own_ips.contains(&source) || nodes.iter().any(|node| node.name != own && node.knows.contains(&source));
-        // Many a host has its own name at a loopback address: what the others find for that name is not known here.
+        // Many hosts resolve their own name to a loopback address. What the peers resolve it to is unknown here.
         let is_local = |known_as: &str| known_as.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
         let Some(known_as) = known_as.filter(|known_as| !is_known && !is_local(known_as)) else { continue };
         let is_ours = |ip: IpAddr| {

@@ -1,4 +1,5 @@
-//! The nodes as the daemon of this one knows them: how many of them may fail now, and how far a change of their list is, with what to do next.
+//! Checks based on the local daemon's view of the nodes: how many may fail right now, the progress of a change to the
+//! node list, and the next step.
 
 use std::collections::BTreeSet;
 
@@ -7,10 +8,10 @@ use hastmon_core::lease::change::{Change, ONE_BY_ONE};
 use hastmon_core::types::{Role, State};
 use hastmon_core::wire::detail::{Detail, NodeDetail};
 
-/// The setting by whose name nodes compare their lists.
+/// The name of the shared setting that holds the node list.
 const NODES: &str = "nodes";
 
-/// Who has the same nodes in its configuration, and the next step when that is not everybody. `listed`: those of the file.
+/// Describes which nodes have the same node list, and the next step if not all do. `listed`: the nodes in the file.
 pub(super) fn progress(listed: &[String], detail: &Detail) -> String {
     let wanted: BTreeSet<&str> = listed.iter().map(String::as_str).collect();
     let in_force: BTreeSet<&str> = detail.nodes.iter().map(|node| node.node.as_str()).collect();
@@ -23,7 +24,7 @@ pub(super) fn progress(listed: &[String], detail: &Detail) -> String {
         return format!("none yet: hastmon still runs here with {names}. Next: {next}");
     }
     let others = detail.differences.iter().filter(|other| other.setting == NODES).map(|other| other.node.as_str());
-    // One that was taken out has no use for the file.
+    // A removed node does not need the file.
     let (others, gone): (Vec<&str>, Vec<&str>) = others.partition(|node| wanted.contains(node));
     let is_here = |node: &str| node == detail.node || Some(node) == detail.node.split('.').next();
     let silent: Vec<&str> = detail
@@ -61,7 +62,7 @@ pub(super) fn progress(listed: &[String], detail: &Detail) -> String {
 
 /// Why a reload of this file would certainly be refused, with what to do instead. `listed`: the nodes of the file.
 pub(super) fn why_not_reload(listed: &[String], detail: &Detail) -> Option<String> {
-    // Among originals nobody votes, and any change is taken.
+    // Legacy nodes do not vote, so any change is accepted among them.
     let in_force: Vec<String> = detail.nodes.iter().map(|node| node.node.clone()).collect();
     let (wanted, in_force) = (Voters::new(listed.iter().cloned()), Voters::new(in_force));
     if in_force == wanted || detail.voters == 0 {
@@ -69,7 +70,7 @@ pub(super) fn why_not_reload(listed: &[String], detail: &Detail) -> Option<Strin
     }
     let change = Change { now: &in_force, new: &wanted };
     if let Some(other) = change.left_out_of_two() {
-        // Whether it was seen to end is known to the daemon alone.
+        // Only the daemon knows whether the other node was seen to shut down.
         return (detail.in_reach == Some(2))
             .then(|| format!("{other} runs hastmon, and could go on alone as well. Next: stop hastmon on {other}"));
     }
@@ -88,7 +89,7 @@ pub(super) fn why_not_reload(listed: &[String], detail: &Detail) -> Option<Strin
     change.why_not_at_once().map(|why| format!("{why}. Next: {ONE_BY_ONE}"))
 }
 
-/// What stands behind the number of nodes that may fail by the file: with some of them away it is another one.
+/// The text after the configured number of nodes that may fail, for when fewer may fail right now.
 pub(super) fn than_now(may_fail: usize, now: Option<u32>) -> String {
     match now {
         _ if may_fail == 0 => String::new(),
@@ -99,7 +100,8 @@ pub(super) fn than_now(may_fail: usize, now: Option<u32>) -> String {
     }
 }
 
-/// That fewer nodes may fail now than by the file, and what is missing; nothing while it is paused, which is told by itself.
+/// A warning that fewer nodes may fail now than configured, with the causes. `None` while paused, which has its own
+/// warning.
 pub(super) fn reserve(resource: &str, may_fail: usize, detail: &Detail) -> Option<String> {
     let now = detail.may_fail?;
     let is_complete = usize::try_from(now).is_ok_and(|now| now >= may_fail) && detail.lacking.is_empty();
@@ -114,7 +116,7 @@ pub(super) fn reserve(resource: &str, may_fail: usize, detail: &Detail) -> Optio
         (None, _) if detail.is_unsure || detail.nodes.iter().any(may_run) => {
             format!("it is not known here whether it runs (hastmonctl explain {resource})")
         }
-        // A watchdog has that from the answers of the others.
+        // A witness derives its state from the other nodes' replies.
         (None, _)
             if detail.nodes.iter().any(|node| node.role == Some(Role::Watchdog) && node.state == Some(State::Run)) =>
         {
@@ -193,7 +195,7 @@ mod tests {
         let why = why_not_reload(&other, &now).unwrap();
         assert!(why.contains("add or remove one node") && why.contains("b, c change"), "{why}");
         assert!(progress(&other, &now).ends_with("Next: not yet hastmonctl reload: see the errors"));
-        // Two of three are gone for good.
+        // Two of three nodes are permanently gone.
         let alone = Detail { in_reach: Some(1), ..now };
         let why = why_not_reload(&listed(&["a", "w"]), &alone).unwrap();
         assert!(why.contains("1 of 3 are in reach") && why.contains("hastmon(8)"), "{why}");

@@ -1,4 +1,4 @@
-//! What keeps the parts of a resource from working on this node. Looks, and changes nothing.
+//! Checks whether the parts of a resource can work on this node. Changes nothing.
 
 use std::path::Path;
 use std::time::Duration;
@@ -11,10 +11,10 @@ use hastmon_parts::sequence::Named;
 use super::{Findings, files, prefix};
 use crate::parts;
 
-/// In less than this a database does not stop.
+/// A database needs at least this long to stop.
 const SHORT_STOP: Duration = Duration::from_secs(5);
 
-/// A node that only watches need not have what the resource is made of. `node`: this one.
+/// Checks the parts of a resource on `node`, the local node. A witness is skipped, because it does not need them.
 pub(super) fn look(resource: &Resource, node: &str, places: &Places, found: &mut Findings) {
     let Program::Parts(parts) = &resource.exec else { return };
     if resource.role_on_start == Role::Watchdog {
@@ -30,7 +30,7 @@ pub(super) fn look(resource: &Resource, node: &str, places: &Places, found: &mut
         ));
     }
     look_at_programs(resource, parts, places, found);
-    // Of scripts and programs more is told elsewhere.
+    // Scripts and programs are checked in more detail elsewhere.
     let is_told = |part: &&Part| matches!(part, Part::Exec(_) | Part::Process(_));
     let told: Vec<String> = parts.iter().filter(is_told).map(ToString::to_string).collect();
     let named = match parts::named(parts, node, std::slice::from_ref(name)) {
@@ -49,7 +49,7 @@ pub(super) fn look(resource: &Resource, node: &str, places: &Places, found: &mut
     look_at_advice(resource, &named, places, found);
 }
 
-/// Reports the doubts of parts, and time limits that are shorter than the parts advise.
+/// Reports the parts' own warnings, and time limits that are shorter than the parts advise.
 fn look_at_advice(resource: &Resource, named: &[Named], places: &Places, found: &mut Findings) {
     let (name, mut stops) = (&resource.name, Duration::ZERO);
     for named in named {
@@ -83,7 +83,8 @@ fn place_of(places: &Places, resource: &str, part: &Part) -> String {
     prefix(places.part(resource, &part.to_string()))
 }
 
-/// What a script or an agent may bring, or is on a disk of the resource, is seen where that is there.
+/// Checks the programs of `process` parts. Skips those that an earlier script or agent may provide, or that are on an
+/// unmounted file system of the resource.
 fn look_at_programs(resource: &Resource, parts: &[Part], places: &Places, found: &mut Findings) {
     for part in parts {
         match part {

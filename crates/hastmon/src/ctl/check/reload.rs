@@ -1,5 +1,5 @@
-//! What a reload would do to what runs here. The daemon knows a resource by its name, and what it runs by its script or parts: with another name, or
-//! other parts, it is stopped. Looks, and changes nothing.
+//! Predicts what a reload would do to the resources running here. The daemon identifies a resource by its name and its
+//! script or parts, so changing either stops it. Changes nothing.
 
 use hastmon_core::config::{Config, Resource};
 use hastmon_core::pause::renamed_too_early;
@@ -7,16 +7,16 @@ use hastmon_core::wire::reply::{Entry, ResourceStatus};
 
 use super::Findings;
 
-/// Why a file ends what runs here.
+/// Why a reload would stop a resource that runs here.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Ends {
-    /// It does not have the resource.
+    /// The resource is no longer in the configuration.
     Removed,
-    /// It has another script or other parts. What is paused is ended with the pause.
+    /// The script or parts have changed. A paused resource is stopped when the pause ends.
     Changed { is_paused: bool },
 }
 
-/// What runs elsewhere is for the node there.
+/// Why `config` would stop the resource here, if it would. Resources running on other nodes are ignored.
 pub(crate) fn ends(config: &Config, name: &str, status: &ResourceStatus) -> Option<Ends> {
     let detail = status.detail.as_ref().filter(|detail| detail.runs_on.as_ref() == Some(&detail.node))?;
     match config.resource(name) {
@@ -27,7 +27,8 @@ pub(crate) fn ends(config: &Config, name: &str, status: &ResourceStatus) -> Opti
     }
 }
 
-/// `file`: the path of the configuration, which is not the one in force; `entries`: what the daemon says of all its resources.
+/// Reports the effects of a reload. `file`: the path of the edited configuration. `entries`: the daemon's status of all
+/// resources.
 pub(super) fn look(file: &str, config: &Config, entries: &[Entry<ResourceStatus>], found: &mut Findings) {
     for Entry { resource: name, outcome } in entries {
         let Ok(status) = outcome else { continue };
@@ -44,7 +45,7 @@ pub(super) fn look(file: &str, config: &Config, entries: &[Entry<ResourceStatus>
     }
 }
 
-/// What a reload would be refused for.
+/// Why a reload that renames this resource would be refused.
 fn why_not_rename(
     config: &Config,
     entries: &[Entry<ResourceStatus>],
@@ -55,7 +56,8 @@ fn why_not_rename(
     Some(renamed_too_early(name, &renamed(config, entries, &status.exec)?.name, holder))
 }
 
-/// It counts among those of which a majority is needed as soon as the others have it, whether it is there or not.
+/// The warning for a new node, which counts towards the majority as soon as it is configured, even if it is not
+/// running.
 fn added(name: &str, new: &str, nodes: usize) -> String {
     let may_fail = match (nodes - 1).saturating_sub(nodes / 2 + 1) {
         0 => "no other one may fail".to_string(),
@@ -67,7 +69,7 @@ fn added(name: &str, new: &str, nodes: usize) -> String {
     )
 }
 
-/// A resource that is new in the file and runs the same.
+/// A new resource in the configuration with the same script or parts, which suggests a rename.
 fn renamed<'a>(config: &'a Config, entries: &[Entry<ResourceStatus>], exec: &str) -> Option<&'a Resource> {
     let is_new = |resource: &&Resource| entries.iter().all(|entry| entry.resource != resource.name);
     config.resources.iter().filter(is_new).find(|resource| resource.exec.is_shown_as(exec))
@@ -79,7 +81,8 @@ fn removed(file: &str, name: &str, renamed: Option<&Resource>) -> String {
         None => format!(
             "{what}, also while it is paused, and a node whose file still has it may start it then. If it is to run on here, put it back first"
         ),
-        // The others would take it over by the old name, and it would be interrupted a second time.
+        // The order matters: otherwise the other nodes would take it over under the old name and interrupt it a second
+        // time.
         Some(new) => format!(
             "{what}. {new} is new there and made of the same, so it looks renamed, and that interrupts it: call it {name} again, or, so that it \
              is interrupted only once, type hastmonctl pause {name} first, then hastmonctl reload here, and on the other nodes only when \

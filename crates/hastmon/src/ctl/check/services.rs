@@ -1,11 +1,12 @@
-//! Services that systemd starts at boot, though a script of hastmon starts them: they run on every node then. Finds them by name, in the script
-//! and in the directories of systemd.unit(5) that say what a target wants. Reads files alone.
+//! Finds services that both a hastmon script and systemd start. systemd starts them at boot, so they would run on every
+//! node. Matches names in the script against the `.wants` and `.requires` directories of systemd.unit(5). Only reads
+//! files.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::Path;
 
-/// Where systemd looks for units, and for what they want.
+/// The systemd unit search path, relative to the root.
 const UNITS: [&str; 7] = [
     "etc/systemd/system",
     "run/systemd/system",
@@ -19,10 +20,11 @@ const UNITS: [&str; 7] = [
 const INIT_SCRIPTS: [&str; 2] = ["/etc/init.d/", "/etc/rc.d/"];
 /// Commands that name a service.
 const COMMANDS: [&str; 4] = ["systemctl", "service", "rc-service", "invoke-rc.d"];
-/// What a script calls the program that it runs itself.
+/// Variable names that scripts commonly use for the program they run.
 const PROGRAMS: [&str; 6] = ["program", "prog", "daemon", "binary", "command", "server"];
 
-/// The units that systemd starts by itself, and that a script seems to start, with the directory that says so. `root`: `/`.
+/// The enabled units that the script also seems to start, each with the unit that pulls it in. `root` is `/`, except in
+/// tests.
 pub(super) fn started_twice(root: &Path, exec: &str, script: &str) -> Vec<(String, String)> {
     let mut named: BTreeSet<String> = names(script).into_iter().collect();
     named.extend(INIT_SCRIPTS.iter().filter_map(|directory| exec.strip_prefix(directory)).map(str::to_string));
@@ -30,7 +32,7 @@ pub(super) fn started_twice(root: &Path, exec: &str, script: &str) -> Vec<(Strin
     units.into_iter().filter_map(|unit| Some((unit.clone(), wanted_by(root, &unit)?))).collect()
 }
 
-/// The file name of the unit, and of the one that it is another name of.
+/// The unit's file name and, if it is an alias, that of its target.
 fn with_aliases(root: &Path, name: &str) -> Vec<String> {
     let unit = if name.ends_with(".service") { name.to_string() } else { format!("{name}.service") };
     let links = UNITS.iter().filter_map(|directory| fs::read_link(root.join(directory).join(&unit)).ok());
@@ -38,17 +40,17 @@ fn with_aliases(root: &Path, name: &str) -> Vec<String> {
     targets.filter(|target| target.ends_with(".service")).chain([unit.clone()]).collect()
 }
 
-/// What starts a unit: `multi-user.target`, for example.
+/// The unit that pulls this one in, for example `multi-user.target`.
 fn wanted_by(root: &Path, unit: &str) -> Option<String> {
     UNITS.iter().filter_map(|directory| fs::read_dir(root.join(directory)).ok()).flatten().flatten().find_map(|entry| {
         let name = entry.file_name().into_string().ok()?;
         let by = name.strip_suffix(".wants").or_else(|| name.strip_suffix(".requires"))?;
-        // A link, whatever it points to.
+        // Any link counts, even a dangling one.
         fs::symlink_metadata(entry.path().join(unit)).is_ok().then(|| by.to_string())
     })
 }
 
-/// The services that a script names in a command for them, and the program that it runs.
+/// The services that a script passes to service commands, and the program that it runs.
 fn names(script: &str) -> BTreeSet<String> {
     let lines = || script.lines().map(str::trim).filter(|line| !line.starts_with('#'));
     let assigned: BTreeMap<&str, &str> = lines().filter_map(assignment).collect();
@@ -66,7 +68,7 @@ fn names(script: &str) -> BTreeSet<String> {
     names
 }
 
-/// `name=value`, `name="value"`, with whatever comes after a blank.
+/// Parses `name=value` or `name="value"`, ignoring anything after a blank.
 fn assignment(line: &str) -> Option<(&str, &str)> {
     let (name, rest) = line.split_once('=')?;
     let value =
@@ -74,13 +76,13 @@ fn assignment(line: &str) -> Option<(&str, &str)> {
     name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_').then_some((name, value))
 }
 
-/// What a word stands for, if it is a variable that the script has set.
+/// Expands a word if it is a variable that the script has set.
 fn value<'a>(word: &'a str, assigned: &BTreeMap<&str, &'a str>) -> &'a str {
     let variable = word.strip_prefix('$').map(|name| name.trim_start_matches('{').trim_end_matches('}'));
     variable.and_then(|name| assigned.get(name)).copied().unwrap_or(word)
 }
 
-/// Whether a word can be the name of a unit; verbs can, and no unit is called so.
+/// Whether a word could be a unit name. Verbs such as `start` pass too, but match no unit.
 fn is_name(word: &str) -> bool {
     !word.is_empty() && !word.starts_with('-') && word.chars().all(|c| c.is_ascii_alphanumeric() || "-_.@:".contains(c))
 }

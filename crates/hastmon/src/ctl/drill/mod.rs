@@ -1,5 +1,5 @@
-//! `hastmonctl drill`: switchovers there and back, as often as is wanted. Decides what comes after each; it asks for nothing but switchovers,
-//! so what guards those guards it. What is shown of it is made in `report`.
+//! `hastmonctl drill`: switches a resource to another node and back, for a given number of rounds. It only requests
+//! ordinary switchovers, so all their safety checks apply. `report` formats the output.
 
 mod report;
 
@@ -26,19 +26,20 @@ use crate::ctl::client::{ControlError, ask_within, confirms, control_in_use, pri
 use crate::history::reader::{Reader, Wanted};
 use crate::os::{clock, sysexits, thread};
 
-/// How often is looked, while something is waited for.
+/// The polling interval while waiting.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
-/// So many heartbeats, and this much more, is waited until the nodes have heard from each other how the last switchover ended.
+/// A leg waits this many heartbeats, plus `PATIENCE`, for the nodes to learn the result of the previous switchover.
 const PATIENCE_BEATS: u32 = 4;
 const PATIENCE: Duration = Duration::from_secs(10);
-/// In the first round the resource stays on the other node for so many heartbeats: a service whose port is taken ends a moment after its start.
+/// In the first round, the resource stays on the other node for this many heartbeats. This catches a service that exits
+/// just after starting, for example because its port is taken.
 const STAY_BEATS: u32 = 3;
-/// But for so long at least, and at most.
+/// The lower and upper bound of the stay on the other node.
 const STAY: RangeInclusive<Duration> = Duration::from_secs(2)..=Duration::from_secs(10);
-/// Events of the resource that are looked through for what its script took before.
+/// The number of recent events searched for earlier durations of `start` and `stop`.
 const LAST_EVENTS: u64 = 2000;
 
-/// What this node knows of the resource.
+/// This node's view of the resource.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Seen {
     node: String,
@@ -51,7 +52,7 @@ struct Seen {
     needed: u32,
     voters: u32,
     heartbeat: Duration,
-    /// It is paused: what forbids a switchover, in words.
+    /// If the resource is paused, the message that explains why a switchover is refused.
     paused: Option<String>,
 }
 
@@ -59,23 +60,23 @@ struct Seen {
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Ready {
     Yes,
-    /// It is there already.
+    /// The resource is already on the target node.
     Already,
-    /// Not now, for this reason. That may pass.
+    /// Not now, for this reason, which may be temporary.
     Not(String),
 }
 
-/// What a drill works on.
+/// The operations that a drill needs. Tests replace them with a fake.
 trait Cluster {
-    /// What is known.
+    /// Queries the current state of the resource.
     fn look(&mut self) -> Result<Seen, String>;
-    /// A switchover; `Err`: there was no answer.
+    /// Requests a switchover. `Err` means that there was no reply.
     fn switch(&mut self, to: Option<&str>) -> Result<SwitchoverReply, String>;
-    /// Lets a short time pass; says which.
+    /// Sleeps briefly and returns the time that passed.
     fn pause(&mut self) -> Duration;
-    /// Somebody wants it to end.
+    /// Whether the drill was interrupted by a signal.
     fn is_interrupted(&self) -> bool;
-    /// A leg is over.
+    /// Reports a finished leg.
     fn tell(&mut self, leg: &Leg);
 }
 
@@ -114,7 +115,7 @@ impl Seen {
             .then(|| format!("{in_reach} of {voters} nodes are in reach of {node}, which needs {needed}"))
     }
 
-    /// Whether it can leave this node.
+    /// Whether the resource can be moved away from this node.
     fn ready_to_go(&self) -> Ready {
         let Self { node, role, .. } = self;
         let state = self.state.map_or("unknown", State::as_str);
@@ -129,7 +130,7 @@ impl Seen {
         }
     }
 
-    /// Whether it can come back to this node, from that one.
+    /// Whether the resource can be moved back to this node from `from`.
     fn ready_to_come(&self, from: &str) -> Ready {
         let Self { node, role, .. } = self;
         let state = self.state.map_or("unknown", State::as_str);
@@ -149,7 +150,7 @@ impl Seen {
     }
 }
 
-/// The leg that follows on these, if one does: whoever went there comes back, also when somebody wants the end.
+/// The next leg, if any. A successful outward leg is always followed by the return leg, even after an interruption.
 fn next_leg(legs: &[Leg], rounds: u32, is_interrupted: bool) -> Option<(u32, Way)> {
     match legs.last() {
         Some(Leg { outcome: Err(_), .. }) => None,
@@ -161,13 +162,13 @@ fn next_leg(legs: &[Leg], rounds: u32, is_interrupted: bool) -> Option<(u32, Way
     }
 }
 
-/// What came of a leg.
+/// The result of attempting a leg.
 enum Tried {
-    /// It is over, well or not.
+    /// The leg has finished, successfully or not.
     Over(Leg),
-    /// Nothing was stopped: why.
+    /// The switchover was refused for this reason, and nothing was stopped.
     Refused(String),
-    /// It was not begun, since somebody wants the end.
+    /// The leg was not started, because the drill was interrupted.
     CalledOff,
 }
 
@@ -216,7 +217,7 @@ impl<C: Cluster> Run<'_, C> {
         self.cluster.is_interrupted() || self.report.end != End::Done
     }
 
-    /// Leaves it on the other node for a moment; that node, if it has to start it again.
+    /// Watches the resource on the other node for a moment. Returns that node if it has to restart the resource.
     fn where_it_ends(&mut self) -> Option<String> {
         let mut waited = Duration::ZERO;
         loop {
@@ -238,7 +239,8 @@ impl<C: Cluster> Run<'_, C> {
         }
     }
 
-    /// A switchover. One that is refused stops nothing, so but for the first it is asked for until the nodes know of each other what they must.
+    /// Runs one leg. A refused switchover stops nothing, so every leg but the first is retried while the nodes catch up
+    /// with each other's state.
     fn leg(&mut self, round: u32, way: Way) -> Tried {
         let mut waited = Duration::ZERO;
         loop {
@@ -255,7 +257,7 @@ impl<C: Cluster> Run<'_, C> {
                         let node = node.or_else(|| self.learn_target());
                         return Tried::Over(Leg { round, way, node, steps, outcome });
                     }
-                    // Nobody knows how far it came.
+                    // Without a reply, it is unknown how far the switchover got.
                     Err(why) => return Tried::Over(Leg { round, way, node, steps: Vec::new(), outcome: Err(why) }),
                 },
             };
@@ -282,14 +284,14 @@ impl<C: Cluster> Run<'_, C> {
         }
     }
 
-    /// Without a name it goes to the best node: that is the one of all rounds then.
+    /// Records the node that the daemon chose when no target was given. It is the target of all later rounds.
     fn learn_target(&mut self) -> Option<String> {
         let seen = self.cluster.look().ok()?;
         self.report.to = seen.runs_on.filter(|node| Some(node) != self.report.from.as_ref());
         self.report.to.clone()
     }
 
-    /// Where it runs at the end. After a failure that may take a moment.
+    /// Records where the resource runs at the end. After a failure, that may take a moment to be known.
     fn find_it(&mut self) {
         let mut waited = Duration::ZERO;
         loop {
@@ -338,13 +340,13 @@ impl Cluster for Here {
 
     fn tell(&mut self, leg: &Leg) {
         if self.shows_legs {
-            // Nobody may read it any more. The resource must come back all the same.
+            // Ignore a closed stdout: the resource must still be moved back.
             let _ = print(&leg.text());
         }
     }
 }
 
-/// Makes the drill, and tells what came of it.
+/// Runs the drill and prints its result.
 pub(crate) fn drill(args: &CtlArgs, what: &Drill) -> Result<u8, ControlError> {
     let control = control_in_use(args)?;
 
@@ -352,7 +354,7 @@ pub(crate) fn drill(args: &CtlArgs, what: &Drill) -> Result<u8, ControlError> {
         Here { control, resource: what.resource.clone(), is_interrupted: Arc::default(), shows_legs: !what.json };
     let mut report =
         Report { resource: what.resource.clone(), rounds: what.rounds, to: what.to.clone(), ..Report::default() };
-    // Who has to be told that it cannot be is not asked first.
+    // Check the preconditions first, to avoid asking for confirmation of a drill that would be refused.
     match here.look().map(|seen| (seen.ready_to_go(), seen)) {
         Ok((Ready::Not(why), seen)) => {
             (report.from, report.runs_on, report.end) = (Some(seen.node), seen.runs_on, End::Refused(why));
@@ -391,27 +393,27 @@ fn show(report: &Report, what: &Drill) -> Result<u8, ControlError> {
     }))
 }
 
-/// A signal that would end this program between two switchovers must not leave the resource where it does not belong.
+/// Catches termination signals, so that exiting between two switchovers cannot leave the resource on the wrong node.
 fn watch_signals(is_interrupted: Arc<AtomicBool>) -> io::Result<()> {
     let mut signals = Signals::new([SIGINT, SIGTERM, SIGHUP])?;
     thread::spawn("signals", move || {
         for _ in signals.forever() {
             is_interrupted.store(true, Ordering::Relaxed);
             let told = "Interrupted: the switchover that runs is waited for, then the resource comes back.";
-            // Nobody may read it any more.
+            // stderr may be closed.
             let _ = writeln!(io::stderr(), "{told}");
         }
     })
 }
 
-/// What is known of how long the script takes.
+/// The known durations and time limits of the script.
 #[derive(Debug, Default)]
 struct Known {
-    /// How long `stop` took here last.
+    /// The duration of the last `stop` on this node.
     stop: Option<Duration>,
-    /// How long `start` took here last.
+    /// The duration of the last `start` on this node.
     start: Option<Duration>,
-    /// How long both may take.
+    /// The time limits of `stop` and `start`.
     limits: Option<(Duration, Duration)>,
 }
 
@@ -434,7 +436,7 @@ fn warning(what: &Drill, known: &Known) -> String {
     text + ".\n"
 }
 
-/// From the configuration and the history of this node, as far as they can be read.
+/// Reads the timings from this node's configuration and history, as far as they are readable.
 fn known(args: &CtlArgs, name: &str) -> Option<Known> {
     let (config, _) = Source::new(&args.common).ok()?.read().ok()?;
     let resource: &Resource = config.resource(name)?;
@@ -458,7 +460,7 @@ fn known(args: &CtlArgs, name: &str) -> Option<Known> {
     Some(known)
 }
 
-/// What a call of the script that went well took.
+/// The hook name and duration of a successful hook run, from its history line.
 fn took(line: &[u8]) -> Option<(String, Duration)> {
     let line: serde_json::Value = serde_json::from_slice(line).ok()?;
     let detail = line.get("detail")?;

@@ -1,27 +1,28 @@
-//! What a drill has come to: its legs, with the time of each step, and what they come to together, as text and as JSON. Never asks anybody.
+//! The result of a drill: its legs, the duration of each step and summary statistics, as text and as JSON. Does no I/O.
 
 use std::fmt::Write as _;
 use std::time::Duration;
 
 use serde_json::{Value, json};
 
-/// The version of what `drill --json` prints, as hastmonctl(8) describes it. It grows when something is removed or means something else.
+/// The schema version of `drill --json`, described in hastmonctl(8). It is incremented when a field is removed or
+/// changes its meaning.
 const SCHEMA: u32 = 1;
-/// The steps of a leg that has come to its end, in their order.
+/// The steps of a completed leg, in order.
 const STEPS: [&str; 4] = ["stop", "release", "win", "start"];
-/// Lines of a histogram, at most: it fits on a screen twice.
+/// The maximum number of rows in a histogram, so that two fit on a screen.
 const MAX_LINES: u128 = 10;
-/// Columns of the longest bar.
+/// The width of the longest bar, in columns.
 const MAX_BAR: usize = 40;
-/// No line of a histogram is finer than this, in microseconds: times are shown to the millisecond.
+/// The minimum bucket width, in microseconds. Times are shown to the millisecond.
 const LEAST_WIDTH_US: u128 = 1000;
 
-/// One half of a round.
+/// The direction of a leg, which is one half of a round.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Way {
     /// From the node where the drill runs to the other one.
     There,
-    /// From that one to the node where the drill runs.
+    /// From the other node back to the node where the drill runs.
     Back,
 }
 
@@ -34,20 +35,20 @@ impl Way {
     }
 }
 
-/// A switchover that was asked for.
+/// One switchover of a drill.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Leg {
-    /// Counts from 1.
+    /// The round number, from 1.
     pub(crate) round: u32,
     pub(crate) way: Way,
-    /// The node that was to get it, when that is known.
+    /// The target node, if known.
     pub(crate) node: Option<String>,
     pub(crate) steps: Vec<(String, Duration)>,
     pub(crate) outcome: Result<(), String>,
 }
 
 impl Leg {
-    /// It was brought back by something else than this drill.
+    /// Whether the resource came back without a switchover by this drill.
     fn came_by_itself(&self) -> bool {
         self.outcome.is_ok() && self.steps.is_empty()
     }
@@ -56,14 +57,14 @@ impl Leg {
         self.steps.iter().fold(Duration::ZERO, |sum, (_, took)| sum.saturating_add(*took))
     }
 
-    /// From the moment in which it was stopped until it ran again.
+    /// The downtime: from when the resource had stopped until it ran again.
     pub(crate) fn interruption(&self) -> Option<Duration> {
         let rest = self.steps.iter().skip(1);
         (self.outcome.is_ok() && !self.steps.is_empty())
             .then(|| rest.fold(Duration::ZERO, |sum, (_, took)| sum.saturating_add(*took)))
     }
 
-    /// What is shown as soon as it is over.
+    /// The text printed when the leg has finished.
     pub(crate) fn text(&self) -> String {
         let to = self.node.as_ref().map_or_else(String::new, |node| format!(" (to {node})"));
         let mut text = format!("round {}, {}{to}: ", self.round, self.way.as_str());
@@ -101,24 +102,24 @@ impl Leg {
 /// How a drill has ended.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub(crate) enum End {
-    /// All rounds were made.
+    /// All rounds were completed.
     #[default]
     Done,
-    /// Nothing was begun: why.
+    /// The drill was not started, for this reason.
     Refused(String),
-    /// Somebody has interrupted it, between two legs.
+    /// The drill was interrupted between two legs.
     Interrupted,
-    /// A leg has failed: why.
+    /// A leg failed, for this reason.
     Failed(String),
-    /// It has got to the other node, and ended there: in words.
+    /// The resource started on the other node but did not stay up. Holds the message.
     DoesNotStay(String),
 }
 
-/// All that there is to tell.
+/// The complete result of a drill.
 #[derive(Debug, Default)]
 pub(crate) struct Report {
     pub(crate) resource: String,
-    /// Rounds that were asked for.
+    /// The number of rounds requested.
     pub(crate) rounds: u32,
     /// The node where the drill runs.
     pub(crate) from: Option<String>,
@@ -126,7 +127,7 @@ pub(crate) struct Report {
     pub(crate) to: Option<String>,
     pub(crate) legs: Vec<Leg>,
     pub(crate) end: End,
-    /// The node that runs it at the end, as far as that is known.
+    /// The node that runs the resource at the end, if known.
     pub(crate) runs_on: Option<String>,
 }
 
@@ -138,18 +139,18 @@ impl Report {
         found
     }
 
-    /// Rounds that were made as a whole.
+    /// The number of fully completed rounds.
     pub(crate) fn completed(&self) -> usize {
         let has_stayed = !matches!(self.end, End::DoesNotStay(_));
         self.legs.iter().filter(|leg| has_stayed && leg.way == Way::Back && leg.outcome.is_ok()).count()
     }
 
-    /// Whether it runs where it was.
+    /// Whether the resource runs on its original node.
     fn is_home(&self) -> bool {
         self.runs_on.is_some() && self.runs_on == self.from
     }
 
-    /// Where it runs, and what to do about that.
+    /// A sentence that says where the resource runs and what to do next.
     pub(crate) fn state(&self) -> String {
         let (name, from) = (&self.resource, self.from.as_deref().unwrap_or("this node"));
         match &self.runs_on {
@@ -159,7 +160,7 @@ impl Report {
         }
     }
 
-    /// Interruptions: a line for each way, then a histogram of each, on one scale.
+    /// The downtime statistics: a line for each direction, then a histogram of each on a common scale.
     pub(crate) fn summary(&self) -> String {
         let all = [Way::There, Way::Back].map(|way| (way, self.interruptions(way)));
         let mut text = String::new();
@@ -184,7 +185,7 @@ impl Report {
         text
     }
 
-    /// For programs.
+    /// The report as JSON.
     pub(crate) fn json(&self) -> String {
         let (outcome, error) = match &self.end {
             End::Done => ("done", None),
@@ -227,7 +228,7 @@ struct Figures {
     most: Duration,
 }
 
-/// Of sorted values. With an even number of them the median lies between the two in the middle.
+/// The minimum, median and maximum of sorted values. With an even count, the median is the mean of the middle two.
 fn figures(sorted: &[Duration]) -> Option<Figures> {
     let (least, most) = (*sorted.first()?, *sorted.last()?);
     let upper = *sorted.get(sorted.len() / 2)?;
@@ -235,12 +236,12 @@ fn figures(sorted: &[Duration]) -> Option<Figures> {
     Some(Figures { least, median: lower.saturating_add(upper) / 2, most })
 }
 
-/// Seconds, to the millisecond.
+/// Formats a duration as seconds, to the millisecond.
 pub(crate) fn s(span: Duration) -> String {
     format!("{:.3} s", span.as_secs_f64())
 }
 
-/// The lines of a histogram: each as wide as the others, and of a round width.
+/// The buckets of a histogram, all of the same round width.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Scale {
     first_us: u128,
@@ -284,7 +285,7 @@ impl Scale {
     }
 }
 
-/// Microseconds as seconds with three digits.
+/// Formats microseconds as seconds with three decimals.
 fn whole_ms(us: u128) -> String {
     format!("{}.{:03}", us / 1_000_000, us / 1000 % 1000)
 }

@@ -2,7 +2,7 @@ use std::collections::VecDeque;
 
 use super::*;
 
-/// Three nodes: this one is a. Answers of `switch` come from a list, then all goes well.
+/// A fake cluster of three nodes, seen from a. `switch` returns the scripted replies first and then succeeds.
 struct Fake {
     on: &'static str,
     scripted: VecDeque<SwitchoverReply>,
@@ -10,11 +10,11 @@ struct Fake {
     interrupt_after: usize,
     in_reach: u32,
     told: Vec<Way>,
-    /// Before the next look it has come home.
+    /// The resource returns to a by itself before the next query.
     comes_home: bool,
     state: State,
     paused: Option<String>,
-    /// It does not stay up on b.
+    /// The resource does not stay up on b.
     ends_there: bool,
 }
 
@@ -115,7 +115,7 @@ fn what_is_refused_at_first_is_refused_and_later_it_is_waited_for() {
     let gone = SwitchoverReply { outcome: Ok(()), steps: steps() };
     later.scripted = [gone, refused("not yet"), refused("not yet")].into();
     later.on = "a";
-    // The scripted success does not move it: it is as if it had come home by itself.
+    // The scripted success does not move the resource, so it appears to have returned by itself.
     let report = run(&mut later, 1, Some("b"));
     assert_eq!(report.end, End::Done);
 }

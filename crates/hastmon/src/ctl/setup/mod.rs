@@ -1,5 +1,5 @@
-//! `hastmonctl setup`: the hosts -> a configuration with a secret of its own, and what to type on each of them. Asks for what it was not told;
-//! changes nothing but that one file, which must not exist before.
+//! `hastmonctl setup`: writes a first configuration with a new secret and prints the commands to run on each host.
+//! Prompts if no hosts are given. Creates only that one file, which must not exist yet.
 
 mod questions;
 
@@ -17,20 +17,20 @@ use crate::ctl::upgrade::service::SYSTEMD;
 use crate::os::host;
 use crate::text_file;
 
-/// The letters of a secret: 64, so that each is worth 6 bits.
+/// The alphabet of a secret: 64 characters, so 6 bits each.
 const LETTERS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
-/// 32 letters cannot be guessed by trying, and can be read out.
+/// 32 characters resist brute force and can still be read aloud.
 const SECRET_LENGTH: usize = 32;
-/// How a resource is written.
+/// Example parts, written as comments when none are given.
 const EXAMPLE: [&str; 2] = [
     "address 192.0.2.10/24    # moves with the service",
     "unit nginx               # or `process`, `filesystem`, `exec`: hastmon.conf(5)",
 ];
 
-/// Writes the file, and says what to do next; whether the check has found errors with it.
+/// Writes the file. Returns the next steps as text, and whether checking the file found errors.
 ///
 /// # Errors
-/// Nothing was written.
+/// If the file exists, the input is missing or invalid, or the file cannot be written or read back.
 pub(crate) fn setup(common: &Common, mut wanted: Setup) -> Result<(String, bool), ControlError> {
     let path = Source::new(common)?.path().to_path_buf();
     if path.symlink_metadata().is_ok() {
@@ -44,7 +44,7 @@ pub(crate) fn setup(common: &Common, mut wanted: Setup) -> Result<(String, bool)
         questions::ask(&here, &mut wanted, &mut io::stdin().lock(), &mut io::stdout())?;
     }
     let text = text_of(&wanted, &secret()?);
-    // The one that is named first, where this host is none of them.
+    // Validate as this host or, if it is not listed, as the first host.
     let is_here = |member: &&Member| member.name == here || here.split('.').next() == Some(&member.name);
     let members = || wanted.nodes.iter().chain(&wanted.witnesses);
     let node = members().find(is_here).or_else(|| members().next()).map_or("", |member| &member.name);
@@ -97,7 +97,7 @@ fn text_of(wanted: &Setup, secret: &str) -> Zeroizing<String> {
     text
 }
 
-/// What the resource is made of, a line each, in the order in which it is started.
+/// The part lines of the resource, in start order.
 fn parts(wanted: &Setup) -> Vec<String> {
     let line = |word: &'static str| move |value: &String| format!("{word} {}", config::word(value));
     let addresses = wanted.addresses.iter().map(|address| {
@@ -108,7 +108,8 @@ fn parts(wanted: &Setup) -> Vec<String> {
     addresses.chain(others).collect()
 }
 
-/// The words of a command as the file has them. Single and double quotes group words as in a shell; `\"` and `\\` are escapes in double quotes.
+/// Converts a command to configuration syntax. Single and double quotes group words as in a shell; `\"` and `\\` are
+/// escapes in double quotes.
 fn command_line(command: &str) -> String {
     let (mut words, mut word, mut quote) = (Vec::new(), None::<String>, None);
     let mut characters = command.chars().peekable();
@@ -144,7 +145,7 @@ fn write(path: &Path, text: &str) -> Result<(), ControlError> {
     written.map_err(|source| ControlError::Write { path: path.to_owned(), source })
 }
 
-/// What to type, and where.
+/// The instructions to print: what to run on which host.
 fn next_steps(path: &Path, wanted: &Setup, here: Option<&Member>, has_systemd: bool) -> String {
     let path = path.display();
     let members: Vec<&Member> = wanted.nodes.iter().chain(&wanted.witnesses).collect();

@@ -1,14 +1,15 @@
-//! What `hastmonctl setup` asks when it is called without hosts. Asks again after an answer that cannot be; an end of the input ends all.
+//! The interactive prompts of `hastmonctl setup`, used when no hosts are given. An invalid host is asked for again; end
+//! of input aborts.
 
 use std::io::{self, BufRead, Write};
 use std::net::Ipv4Addr;
 
 use crate::cli::{Member, Setup};
 
-/// Asks for the hosts, for what is to run, and for what two hosts alone need.
+/// Prompts for the hosts, the service and, with only two hosts, a fence script.
 ///
 /// # Errors
-/// There is nobody to answer.
+/// If the input ends, or on an I/O error.
 pub(super) fn ask(here: &str, wanted: &mut Setup, input: &mut impl BufRead, output: &mut impl Write) -> io::Result<()> {
     let short = here.split('.').next().unwrap_or_default();
     writeln!(
@@ -61,7 +62,7 @@ pub(super) fn ask(here: &str, wanted: &mut Setup, input: &mut impl BufRead, outp
     writeln!(output)
 }
 
-/// A name and an address; `None` for an empty line.
+/// Reads a name and an address; `None` for an empty line.
 fn member(input: &mut impl BufRead, output: &mut impl Write) -> io::Result<Option<Member>> {
     loop {
         let answer = answer(input, output)?;
@@ -76,7 +77,7 @@ fn member(input: &mut impl BufRead, output: &mut impl Write) -> io::Result<Optio
     }
 }
 
-/// Whoever types numbers means no name.
+/// Whether the text has only digits and dots but is not a valid IPv4 address. It is then a typo, not a host name.
 fn is_wrong_number(address: &str) -> bool {
     address.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.') && address.parse::<Ipv4Addr>().is_err()
 }

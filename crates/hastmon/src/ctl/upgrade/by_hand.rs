@@ -1,6 +1,8 @@
-//! A daemon that somebody has started without a service manager: how that was done, and how it is done again under what runs.
+//! Upgrades a daemon that was started without a service manager: finds out how it was started and restarts it the same
+//! way.
 //!
-//! It is replaced only where nothing can come between: it leaves what runs, goes to the background by itself, and all of its paths are known.
+//! This is done only when it is safe: the daemon can leave its resources running, daemonizes itself, and was given no
+//! relative paths.
 
 use std::ffi::{OsStr, OsString};
 use std::io;
@@ -19,11 +21,12 @@ use crate::ctl::leave;
 use crate::os::sysexits;
 use crate::store;
 
-/// What the kernel adds to the path of a program whose file has been replaced or removed.
+/// The suffix that the kernel adds to the path of an executable that was replaced or removed.
 const REPLACED: &[u8] = b" (deleted)";
-/// The daemon that leaves has let go of its locks before it is gone. Should the next one find one of them nevertheless, it is started again
+/// The number of start attempts. The old daemon releases its locks before it exits, but the new one is retried if it
+/// still finds one held.
 const MOST_TRIES: u32 = 10;
-/// after this pause: what runs waits for it as long as a lease lasts.
+/// The delay between start attempts. It is short, because the resources keep running only until their lease expires.
 const PAUSE: Duration = Duration::from_millis(200);
 
 /// How a daemon was started.
@@ -31,16 +34,16 @@ const PAUSE: Duration = Duration::from_millis(200);
 struct Started {
     pid: u32,
     program: PathBuf,
-    /// The file of that name is another one by now.
+    /// The executable has been replaced or removed since the start.
     is_replaced: bool,
-    /// What stood behind the name of the program.
+    /// The command-line arguments, without the program name.
     words: Vec<OsString>,
     args: DaemonArgs,
-    /// What its scripts see.
+    /// The daemon's environment, which its scripts inherit.
     environment: Vec<(OsString, OsString)>,
 }
 
-/// The daemon at a control socket, as far as it and the system tell.
+/// What is known about the daemon on a control socket, from the daemon itself and from the system.
 #[derive(Debug)]
 pub(super) struct Found {
     about: Option<AboutReply>,
@@ -56,7 +59,8 @@ impl Found {
         Self { about, pid, started: pid.and_then(|pid| Started::find(pid).ok()) }
     }
 
-    /// That there is nothing to do. A daemon that says nothing about itself is an older one.
+    /// The message to print if the daemon already runs the installed program. A daemon that does not answer `About` is
+    /// an older one.
     pub(super) fn in_force(&self) -> Option<String> {
         let program =
             self.started.as_ref().filter(|started| self.about.is_some() && !started.is_replaced)?.program.display();
@@ -64,7 +68,7 @@ impl Found {
     }
 }
 
-/// Replaces the daemon, or says what to type.
+/// Replaces the daemon, or prints the manual steps.
 pub(super) fn replace(
     control: &Path,
     Found { about, pid, started }: Found,
@@ -90,7 +94,8 @@ pub(super) fn replace(
     Ok(code)
 }
 
-/// Where the system does not tell how a process was started, or an older daemon which one it is. `leaves`: it can leave what runs.
+/// The manual steps for when the daemon's command line or PID cannot be found. `leaves`: it can leave its resources
+/// running.
 fn unknown(pid: Option<u32>, options: &str, leaves: bool) -> String {
     let shown = pid.map_or(String::new(), |pid| format!(" (ps -ww -o args= -p {pid})"));
     let steps = match leaves {
@@ -127,13 +132,13 @@ impl Started {
         })
     }
 
-    /// As it is typed.
+    /// The command line, quoted for a shell.
     fn command(&self) -> String {
         let words = self.words.iter().map(|word| format!(" {}", quoted(&word.to_string_lossy())));
         quoted(&self.program.to_string_lossy()) + &words.collect::<String>()
     }
 
-    /// Another version than that of this program would be started.
+    /// An error message if the restart would run a different version than this program's.
     fn why_other_version(&self) -> Option<String> {
         let program = self.program.display();
         match service::version_of(&self.program) {
@@ -143,7 +148,7 @@ impl Started {
         }
     }
 
-    /// What is to be typed instead, and why.
+    /// Why the daemon must be restarted manually, with the commands to run.
     fn why_by_hand(&self, about: Option<&AboutReply>) -> Option<String> {
         let (pid, command) = (self.pid, self.command());
         let leaves = about.is_some_and(|about| about.leaves);
@@ -174,7 +179,7 @@ impl Started {
         })
     }
 
-    /// Starts it as it was started, and waits until it is ready.
+    /// Starts the daemon with its previous arguments and environment, and waits until it is ready.
     fn start(&self) -> io::Result<()> {
         for _ in 0..MOST_TRIES {
             let mut command = Command::new(&self.program);
@@ -190,7 +195,7 @@ impl Started {
     }
 }
 
-/// Strings, each with a zero byte behind it.
+/// Splits NUL-terminated strings.
 fn split(bytes: &[u8]) -> Vec<OsString> {
     let bytes = bytes.strip_suffix(b"\0").unwrap_or(bytes);
     bytes.split(|byte| *byte == 0).map(|word| OsString::from_vec(word.to_vec())).collect()

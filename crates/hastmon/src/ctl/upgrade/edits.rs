@@ -1,4 +1,5 @@
-//! Changes of the file that nobody has reloaded yet: a restart puts them into force, too. Decides which of them would interrupt what runs.
+//! Finds configuration edits that would interrupt a running resource. A restart also applies edits that have not been
+//! reloaded yet.
 
 use hastmon_core::config::{Config, Resource};
 use hastmon_core::reason::NoContact;
@@ -8,7 +9,8 @@ use crate::ctl::check::reload::{Ends, ends};
 use crate::ctl::client::ControlError;
 use crate::ctl::others::ask_others;
 
-/// Why a restart with this file would. `entries`: what the daemon says of all its resources; `is_edited`: it runs with another file.
+/// Why a restart with this configuration would interrupt a resource. `entries`: the daemon's status of all resources.
+/// `is_edited`: the daemon runs with a different configuration.
 pub(super) fn why_interrupts(
     config: &Config,
     entries: &[Entry<ResourceStatus>],
@@ -24,7 +26,7 @@ pub(super) fn why_interrupts(
         }
         asked.push(resource);
         let answers = ask_others(config, resource)?;
-        // The next daemon has the secret of its file alone.
+        // The next daemon knows only the configured secret, not the previous one.
         if let Some((node, _)) =
             answers.iter().find(|(_, said)| said.as_ref().is_err_and(|why| why.kind == NoContact::SecretsDiffer))
         {
@@ -44,7 +46,7 @@ pub(super) fn why_interrupts(
     Ok(None)
 }
 
-/// Whether the daemon hears that node now.
+/// Whether the daemon is currently connected to `node`.
 fn is_connected(entries: &[Entry<ResourceStatus>], resource: &str, node: &str) -> bool {
     let status =
         entries.iter().filter(|entry| entry.resource == resource).filter_map(|entry| entry.outcome.as_ref().ok());
@@ -52,7 +54,7 @@ fn is_connected(entries: &[Entry<ResourceStatus>], resource: &str, node: &str) -
     nodes.any(|known| known.node == node && known.role.is_some())
 }
 
-/// What runs here, and would be stopped for the file.
+/// Why the restart would stop this resource, if it runs here.
 fn why_stopped(config: &Config, Entry { resource: name, outcome }: &Entry<ResourceStatus>) -> Option<String> {
     let what = match ends(config, name, outcome.as_ref().ok()?)? {
         Ends::Removed => "is not in the file any more",

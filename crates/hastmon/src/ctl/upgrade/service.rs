@@ -1,4 +1,4 @@
-//! The daemon as the service manager of this host knows it: what it runs, what it would start, and how it is started again. Decides nothing.
+//! Queries this host's service manager about the daemon: what is running, what would be started, and how to restart it.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -8,43 +8,43 @@ use std::sync::OnceLock;
 use crate::file_name::beside;
 use crate::note;
 
-/// There is systemd as process 1 (sd_booted(3)).
+/// This directory exists if systemd is process 1 (sd_booted(3)).
 pub(crate) const SYSTEMD: &str = "/run/systemd/system";
 /// The rc.d script of FreeBSD.
 const RC_SCRIPT: &str = "/usr/local/etc/rc.d/hastmon";
-/// What that script starts.
+/// The program that the rc.d script starts.
 const RC_PROGRAM: &str = "/usr/local/sbin/hastmon";
 const UNIT: &str = "hastmon.service";
 
-/// The service.
+/// The hastmon service of systemd or rc.d.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Service {
-    /// What starts it.
+    /// The command that starts the service.
     start: &'static str,
-    /// What starts it again.
+    /// The command that restarts the service.
     pub(super) restart: &'static [&'static str],
-    /// Where its errors are.
+    /// Where to find the service's log.
     pub(super) log: &'static str,
-    /// What it starts.
+    /// The program that the service starts.
     pub(super) program: PathBuf,
-    /// The file that says so.
+    /// The unit file or rc.d script.
     pub(super) defined_in: PathBuf,
-    /// The main process, when it runs and that is known.
+    /// The PID of the main process, if it is running and known.
     pub(super) pid: Option<u32>,
-    /// It is up.
+    /// The service is running.
     pub(super) is_active: bool,
-    /// At a restart it has the daemon leave.
+    /// The service runs `hastmonctl leave` on restart.
     pub(super) leaves: bool,
 }
 
-/// What a unit or script says that does so.
+/// The text that shows that a unit or script uses `leave`.
 const LEAVES: &str = "hastmonctl leave";
 
 impl Service {
-    /// Asks the service manager; `None`: there is no service of this name.
+    /// Queries the service manager. Returns `None` if there is no hastmon service.
     ///
     /// # Errors
-    /// It does not answer.
+    /// If the service manager cannot be queried.
     pub(super) fn find() -> io::Result<Option<Self>> {
         if Path::new(SYSTEMD).exists() {
             let properties = "--property=ActiveState,MainPID,FragmentPath,ExecStart,ExecStop";
@@ -69,7 +69,7 @@ impl Service {
         }))
     }
 
-    /// What `systemctl show` says. Of a unit that there is not, it knows no file.
+    /// Parses the output of `systemctl show`. A unit that does not exist has no file, which gives `None`.
     fn from_properties(text: &str) -> Option<Self> {
         let property = |name: &str| text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix('='));
         let program = property("ExecStart")?.split_once("path=")?.1;
@@ -85,17 +85,18 @@ impl Service {
         })
     }
 
-    /// Whether the process that runs is the program that would be started now, and not one that was replaced since; `None`: not known.
+    /// Whether the running process is the program that would be started now, and has not been replaced since. `None` if
+    /// unknown.
     pub(super) fn runs_installed(&self) -> Option<bool> {
-        // The kernel marks a file that has been replaced or removed.
+        // The kernel changes the link target if the file has been replaced or removed.
         let runs = std::fs::read_link(format!("/proc/{}/exe", self.pid?)).ok()?;
         Some(runs == std::fs::canonicalize(&self.program).ok()?)
     }
 
-    /// Starts it again, and waits until it is ready.
+    /// Restarts the service and waits until it is ready.
     ///
     /// # Errors
-    /// It is not.
+    /// If the restart command fails.
     pub(super) fn restart(&self) -> io::Result<()> {
         let Some((program, args)) = self.restart.split_first() else { return Ok(()) };
         let status = Command::new(program).args(args).status()?;
@@ -103,19 +104,19 @@ impl Service {
     }
 }
 
-/// The version of a `hastmon`.
+/// The version of a `hastmon` executable.
 ///
 /// # Errors
-/// The program cannot be run.
+/// If the program cannot be run or does not print a version.
 pub(super) fn version_of(program: &Path) -> io::Result<String> {
     let output = Command::new(program).arg("--version").output()?;
     let text = String::from_utf8_lossy(&output.stdout);
     text.trim().strip_prefix("hastmon ").map(str::to_string).ok_or_else(|| io::ErrorKind::InvalidData.into())
 }
 
-/// What to type to start the daemon here. A daemon that is started beside its service is unknown to the service manager, which is asked once.
-/// `options`: what it needs where it is another one than that of the service.
-/// `control`: its control socket, beside which the last one has noted its other options.
+/// The command that starts the daemon here. The service is preferred, because the service manager would not know a
+/// daemon started by hand; it is queried only once. `options`: the options needed if this is not the service's daemon.
+/// `control`: the control socket, next to which the last daemon saved its other options.
 pub(crate) fn how_to_start(options: &str, control: &Path) -> String {
     static FOUND: OnceLock<Option<&str>> = OnceLock::new();
     let service = options.is_empty().then(|| *FOUND.get_or_init(|| Some(Service::find().ok()??.start))).flatten();
@@ -147,7 +148,8 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let program = directory.path().join("sleep");
         let sleep = ["/usr/bin/sleep", "/bin/sleep"].into_iter().find(|path| Path::new(path).exists()).unwrap();
-        // By another process: the child of a test beside this one would hold it open for writing, and it could not be run.
+        // Copy in another process: otherwise a concurrent test's child could hold the file open for writing, and it
+        // could not be executed.
         assert!(Command::new("cp").arg(sleep).arg(&program).status().unwrap().success());
         let mut child = Command::new(&program).arg("1000").spawn().unwrap();
         let service = Service {

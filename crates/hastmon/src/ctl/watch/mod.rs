@@ -1,7 +1,8 @@
-//! `hastmonctl watch`: a live view of all resources. Three parts: `model` decides, `view` draws, and here is the loop that asks the daemon,
-//! reads the history, the keys and the signals, and carries out what the model says. `terminal` takes the terminal and gives it back.
+//! `hastmonctl watch`: a live view of all resources. `model` decides, `view` draws, and `terminal` sets up and restores
+//! the terminal. This file has the event loop, which polls the daemon, reads the history, keys and signals, and
+//! executes the model's actions.
 //!
-//! The loop waits for nothing but what happens next: each question to the daemon has a thread of its own, for the daemon may hang.
+//! The loop never blocks: each request to the daemon runs in its own thread, because the daemon may hang.
 
 mod model;
 mod terminal;
@@ -28,40 +29,40 @@ use crate::history::reader::{Reader, Wanted};
 use crate::os::thread::spawn;
 use crate::os::{clock, sysexits};
 
-/// The screen is drawn so often when nothing happens, for times that run down are shown to the tenth.
+/// The redraw interval when idle. Countdowns are shown to a tenth of a second.
 const DRAW_EVERY: Duration = Duration::from_millis(200);
-/// Events are looked for so often: soon enough for who watches, and no work for the machine.
+/// The polling interval for new events: responsive, yet cheap.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
-/// A history that cannot be read is tried again after this time.
+/// The retry delay when the history cannot be read.
 const HISTORY_AGAIN: Duration = Duration::from_secs(2);
-/// A process that a signal has ended exits with this and the number of the signal, as a shell has it.
+/// After a signal, the exit code is this plus the signal number, as in a shell.
 const SIGNALLED: u8 = 128;
-/// The signals that end it, each with its number.
+/// The signals that end the program, with their numbers.
 const ENDING: [(SignalKind, u8); 4] =
     [(SignalKind::hangup(), 1), (SignalKind::interrupt(), 2), (SignalKind::quit(), 3), (SignalKind::terminate(), 15)];
 
-/// What is watched, and how.
+/// The options of `hastmonctl watch`.
 pub(crate) struct Watch {
-    /// The resources; none stands for all.
+    /// The resources to watch; empty means all.
     pub(crate) names: Vec<String>,
     /// The control socket of the daemon.
     pub(crate) control: PathBuf,
-    /// The state directory; or why it is not known.
+    /// The state directory, or why it is unknown.
     pub(crate) history: Result<PathBuf, String>,
     pub(crate) has_colours: bool,
 }
 
-/// Watches until the operator quits, or a signal comes; the exit code.
+/// Runs until the operator quits or a signal arrives, and returns the exit code.
 ///
 /// # Errors
-/// The terminal, or the system, refuses something.
+/// If a terminal operation or a system call fails.
 pub(crate) fn watch(watch: Watch) -> io::Result<u8> {
-    // A line of the log would stand in the middle of the screen.
+    // Disable logging, which would corrupt the screen.
     let level = log::max_level();
     log::set_max_level(log::LevelFilter::Off);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let end = runtime.block_on(run(watch));
-    // Threads that wait for a key, or for the daemon, are not waited for.
+    // Do not wait for threads that are blocked on a key or on the daemon.
     runtime.shutdown_background();
     log::set_max_level(level);
     end
@@ -93,7 +94,7 @@ async fn run(watch: Watch) -> io::Result<u8> {
                     Some(Do::Run(command)) => drop(tokio::spawn(carry_out(command, watch.control.clone(), sender.clone()))),
                     None => {}
                 }
-                // All that has happened, before the screen is drawn again.
+                // Handle all pending inputs before redrawing.
                 next = inputs.try_recv().ok();
             },
             () = tokio::time::sleep(next.unwrap_or_default()), if next.is_some() => {
@@ -112,7 +113,7 @@ fn now() -> Now {
     Now { at, unix_ms: clock::unix_time_ms(at) }
 }
 
-/// Hears the signals that end it, by their numbers.
+/// A channel that receives the number of each termination signal.
 fn ending() -> io::Result<UnboundedReceiver<u8>> {
     let (sender, numbers) = unbounded_channel();
     for (kind, number) in ENDING {
@@ -122,19 +123,19 @@ fn ending() -> io::Result<UnboundedReceiver<u8>> {
     Ok(numbers)
 }
 
-/// Asks the daemon in a thread: it may hang.
+/// Queries the daemon in a thread, because it may hang.
 fn ask(watch: &Watch, sender: UnboundedSender<Input>) -> io::Result<()> {
     let (control, names) = (watch.control.clone(), watch.names.clone());
     let names = if names.is_empty() { vec![ALL_RESOURCES.to_string()] } else { names };
     spawn("ask", move || drop(sender.send(Input::Answer(status(&control, &names)))))
 }
 
-/// Who is not there any more has quit.
+/// Reads keys in a thread, until the terminal or the receiver is gone.
 fn read_keys(sender: UnboundedSender<Input>) -> io::Result<()> {
     spawn("keys", move || while terminal::next().is_ok_and(|input| sender.send(input).is_ok()) {})
 }
 
-/// Reads the history as it grows, in a thread: the disk may be slow.
+/// Follows the history in a thread, because the disk may be slow.
 fn follow(directory: PathBuf, sender: UnboundedSender<Input>) -> io::Result<()> {
     spawn("history", move || {
         let mut told = None;
@@ -150,7 +151,7 @@ fn follow(directory: PathBuf, sender: UnboundedSender<Input>) -> io::Result<()> 
     })
 }
 
-/// Ends well when nobody wants it any more.
+/// Sends new events until reading fails. Returns `Ok` when the receiver is gone.
 fn follow_until_error(directory: &Path, sender: &UnboundedSender<Input>) -> io::Result<()> {
     let last = u64::try_from(model::EVENTS_KEPT).ok();
     let mut reader = Reader::new(directory, Wanted::default(), last)?;
@@ -174,7 +175,8 @@ fn follow_until_error(directory: &Path, sender: &UnboundedSender<Input>) -> io::
     }
 }
 
-/// Has hastmonctl itself do it, in a process of its own: exactly what the operator could have typed. When the operator quits, it goes on.
+/// Runs the command in a separate hastmonctl process, exactly as the operator could have typed it. It continues if the
+/// operator quits.
 async fn carry_out(command: Command, control: PathBuf, sender: UnboundedSender<Input>) {
     let how = match output_of(&command, &control, &sender).await {
         Ok(status) if status.success() => String::new(),

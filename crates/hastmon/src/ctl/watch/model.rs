@@ -1,5 +1,5 @@
-//! What `watch` knows, and what it does next: given answers, events, keys and the time. Decides when the daemon is asked, what is asked of
-//! the operator, and that nothing changes anything without a yes. Never reads a clock, a socket or a key.
+//! The state machine of `watch`, driven by replies, events, keys and the time. It decides when to poll the daemon and
+//! what to ask the operator, and it requires confirmation for every change. Does no I/O.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -9,20 +9,21 @@ use hastmon_core::types::Role;
 use hastmon_core::wire::detail::{Detail, NodeDetail};
 use hastmon_core::wire::reply::{Entry, ResourceStatus};
 
-/// The daemon is asked so often when nothing happens: often enough for numbers that change slowly. What is held for less, the time that a
-/// lease has left, is counted down here in between.
+/// The polling interval when nothing happens. The remaining lease time changes faster, so it is counted down locally in
+/// between.
 pub(super) const ASK_EVERY: Duration = Duration::from_secs(1);
-/// After an event the daemon is asked at once, but not sooner than this after it was asked last: a failover is many events at once, and one
-/// answer shows them all.
+/// The minimum time between polls when events trigger them. A failover produces many events, and one reply covers them
+/// all.
 pub(super) const ASK_SOONEST: Duration = Duration::from_millis(100);
-/// A daemon that has not answered for so long is said to be silent. It answers in milliseconds; this is long enough for a machine under load.
+/// A daemon that has not replied for this long is shown as silent. It normally replies in milliseconds; this allows for
+/// a loaded machine.
 pub(super) const SILENT_AFTER: Duration = Duration::from_secs(3);
-/// So many events are kept: more than the tallest screen shows.
+/// The number of events kept: more than the tallest screen shows.
 pub(super) const EVENTS_KEPT: usize = 200;
-/// So many lines of what a command prints are kept: a switchover prints fewer than ten.
+/// The number of output lines kept for a command. A switchover prints fewer than ten.
 const OUTPUT_KEPT: usize = 50;
 
-/// A moment, on the clock that everything goes by and on that which people read.
+/// The current time, on the monotonic clock and on the wall clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Now {
     pub(super) at: Instant,
@@ -30,26 +31,26 @@ pub(super) struct Now {
     pub(super) unix_ms: u64,
 }
 
-/// Something that happens.
+/// An input to the model.
 #[derive(Debug)]
 pub(super) enum Input {
-    /// What came of asking the daemon.
+    /// The result of polling the daemon.
     Answer(Result<Vec<Entry<ResourceStatus>>, String>),
-    /// Events, those that were there already first; `is_start`: in place of all that came before.
+    /// History events, oldest first. With `is_start`, they replace all earlier ones.
     Events { is_start: bool, events: Vec<Event> },
     /// The history cannot be read, and why.
     NoHistory(String),
-    /// A key.
+    /// A key press.
     Key(Key),
-    /// A line that the command prints.
+    /// A line of output from the running command.
     Printed(String),
-    /// The command has ended; the text is empty when all went well.
+    /// The command has exited. The text is empty on success.
     Ended(String),
-    /// The window has another size.
+    /// The window size has changed.
     Resized,
 }
 
-/// An event of the history, as far as it is shown.
+/// The displayed fields of a history event.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Event {
     pub(super) unix_ms: u64,
@@ -58,7 +59,7 @@ pub(super) struct Event {
     pub(super) text: String,
 }
 
-/// A key that means something here.
+/// A key that `watch` recognizes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Key {
     Up,
@@ -75,19 +76,19 @@ pub(super) enum Key {
     Other,
 }
 
-/// What is to be done.
+/// An action for the event loop.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Do {
-    /// Give this to the daemon, as an operator would.
+    /// Run this hastmonctl command.
     Run(Command),
-    /// Stop as for Ctrl-Z.
+    /// Suspend the process, as for Ctrl-Z.
     Suspend,
-    /// Write every character of the screen again.
+    /// Redraw the whole screen.
     Redraw,
     Quit,
 }
 
-/// What an operator can have done from here: what could be typed after `hastmonctl`.
+/// A hastmonctl command that the operator can start from `watch`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Command {
     Switchover { resource: String, to: Option<String> },
@@ -96,7 +97,7 @@ pub(super) enum Command {
 }
 
 impl Command {
-    /// The words, the name of the program left out.
+    /// The arguments, without the program name.
     pub(super) fn words(&self) -> Vec<&str> {
         match self {
             Self::Switchover { resource, to } => ["switchover", resource].into_iter().chain(to.as_deref()).collect(),
@@ -105,27 +106,27 @@ impl Command {
         }
     }
 
-    /// As it would be typed.
+    /// The command line as it would be typed.
     pub(super) fn text(&self) -> String {
         format!("hastmonctl {}", self.words().join(" "))
     }
 }
 
-/// What the keys mean at the moment.
+/// The input mode, which determines what keys do.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) enum Mode {
-    /// The resources.
+    /// The table of resources.
     #[default]
     Table,
-    /// The keys are explained.
+    /// The help screen.
     Help,
-    /// To which node? `None` is the best of those that are ready.
+    /// Choosing a switchover target. `None` means the best ready node.
     Choose { resource: String, targets: Vec<Option<NodeDetail>>, at: usize },
-    /// Really?
+    /// Waiting for confirmation of a command.
     Confirm(Command),
 }
 
-/// A command, and what it has printed.
+/// A started command and its output.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Running {
     pub(super) command: Command,
@@ -133,53 +134,53 @@ pub(super) struct Running {
     pub(super) is_over: bool,
 }
 
-/// An answer of the daemon.
+/// A status reply from the daemon, with its time of arrival.
 #[derive(Debug)]
 struct Answer {
     entries: Vec<Entry<ResourceStatus>>,
     at: Instant,
 }
 
-/// That the daemon does not answer.
+/// Details about a daemon that does not reply.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Silence<'a> {
-    /// When it answered last, or when it was asked first: milliseconds since 1970.
+    /// The time of the last reply, or the start of `watch`, in milliseconds since 1970.
     pub(super) since_unix_ms: u64,
-    /// As far as it is known.
+    /// The reason, as far as it is known.
     pub(super) why: &'a str,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Model {
-    /// Events of these resources are shown; all when there are none.
+    /// The resources whose events are shown; empty means all.
     names: Vec<String>,
     answer: Option<Answer>,
-    /// Milliseconds since 1970.
+    /// The time of the last reply, in milliseconds since 1970.
     answered_unix_ms: u64,
-    /// Why the daemon has not answered last.
+    /// Why the last poll failed.
     failure: Option<String>,
-    /// When it was asked, while it has not answered.
+    /// The start time of the poll in progress.
     asking: Option<Instant>,
     asked: Option<Instant>,
-    /// Something has happened since it was asked.
+    /// Something has happened since the last poll.
     is_stale: bool,
     pub(super) events: VecDeque<Event>,
-    /// Why there are no events.
+    /// Why the history cannot be read.
     pub(super) no_history: Option<String>,
     selected: Option<String>,
     pub(super) mode: Mode,
     pub(super) running: Option<Running>,
-    /// What there is to say to the last key.
+    /// A message in response to the last key.
     pub(super) notice: Option<String>,
 }
 
 impl Model {
-    /// `names`: the resources that are asked for; none stands for all.
+    /// `names`: the resources to watch; empty means all.
     pub(super) fn new(now: Now, names: Vec<String>) -> Self {
         Self { names, answered_unix_ms: now.unix_ms, is_stale: true, ..Self::default() }
     }
 
-    /// When the daemon is to be asked next; `None` while it is being asked.
+    /// The time of the next poll; `None` while one is in progress.
     pub(super) fn ask_at(&self) -> Option<Instant> {
         if self.asking.is_some() {
             return None;
@@ -188,14 +189,14 @@ impl Model {
         Some(self.asked.map_or(Instant::from_nanos(0), |asked| asked + pause))
     }
 
-    /// The daemon is being asked.
+    /// Records that a poll has started.
     pub(super) const fn on_asked(&mut self, now: Now) {
         self.asking = Some(now.at);
         self.asked = Some(now.at);
         self.is_stale = false;
     }
 
-    /// Something happens: what follows.
+    /// Handles an input and returns the resulting action, if any.
     pub(super) fn on(&mut self, now: Now, input: Input) -> Option<Do> {
         match input {
             Input::Answer(answer) => self.on_answer(now, answer),
@@ -282,7 +283,7 @@ impl Model {
             Key::Up | Key::Char('k') => self.select(usize::checked_sub),
             Key::Down | Key::Char('j') => self.select(usize::checked_add),
             Key::Char('?' | 'h') => self.mode = Mode::Help,
-            // What a command has printed is put away.
+            // Dismiss the output of a finished command.
             Key::Escape => _ = self.running.take_if(|running| running.is_over),
             Key::Char('s') => self.begin(Self::choose),
             Key::Char('p') => self.begin(|_, name, _| Ok(Mode::Confirm(Command::Pause(name)))),
@@ -292,7 +293,7 @@ impl Model {
         None
     }
 
-    /// Begins something with the selected resource, or says why not.
+    /// Begins an operation on the selected resource, or shows why that is not possible.
     fn begin(&mut self, what: impl FnOnce(&Self, String, &ResourceStatus) -> Result<Mode, String>) {
         if let Some(running) = self.running.as_ref().filter(|running| !running.is_over) {
             self.notice = Some(format!("{} is still at work.", running.command.text()));
@@ -306,7 +307,7 @@ impl Model {
         }
     }
 
-    /// To which of the secondaries? Only the node that runs it can hand it over.
+    /// Offers the secondaries as switchover targets. Only the node that runs the resource can hand it over.
     fn choose(&self, resource: String, status: &ResourceStatus) -> Result<Mode, String> {
         if status.role != Role::Primary {
             let runs_on = status.detail.as_ref().and_then(|detail| detail.runs_on.as_deref());
@@ -348,24 +349,24 @@ impl Model {
         self.selected = next.map(|entry| entry.resource.clone()).or(self.selected.take());
     }
 
-    /// What the daemon said last.
+    /// The entries of the daemon's last reply.
     pub(super) fn entries(&self) -> &[Entry<ResourceStatus>] {
         self.answer.as_ref().map_or(&[], |answer| answer.entries.as_slice())
     }
 
-    /// The place of the selected resource among them. It stays selected when others come and go.
+    /// The index of the selected resource. The selection follows the name when other resources are added or removed.
     pub(super) fn selected(&self) -> usize {
         let name = self.selected.as_ref();
         self.entries().iter().position(|entry| Some(&entry.resource) == name).unwrap_or(0)
     }
 
-    /// How much is left now of what had so much left when the daemon answered.
+    /// The time remaining now, given that `left` remained when the daemon replied.
     pub(super) fn left(&self, now: Now, left: Duration) -> Duration {
         let age = self.answer.as_ref().map_or(Duration::ZERO, |answer| now.at.since(answer.at));
         left.saturating_sub(age)
     }
 
-    /// That the daemon does not answer, if that is so.
+    /// Returns details if the daemon is not replying.
     pub(super) fn silence(&self, now: Now) -> Option<Silence<'_>> {
         let waits = self.asking.is_some_and(|asking| now.at.since(asking) >= SILENT_AFTER);
         let why = match &self.failure {
@@ -376,7 +377,7 @@ impl Model {
         Some(Silence { since_unix_ms: self.answered_unix_ms, why })
     }
 
-    /// It has never answered, and nothing is known of why.
+    /// Whether the first poll has neither succeeded nor failed yet.
     pub(super) const fn is_new(&self) -> bool {
         self.answer.is_none() && self.failure.is_none()
     }
@@ -394,7 +395,7 @@ pub(super) mod tests {
     use hastmon_core::wire::detail::{Protection, Trouble};
     use hastmon_core::wire::reply::{RemoteStatus, WorkerStatus};
 
-    /// So many milliseconds after a start.
+    /// The time `ms` milliseconds after the start of the test.
     pub(in crate::ctl::watch) fn at(ms: u64) -> Now {
         Now { at: Instant::from_nanos(ms * 1_000_000), unix_ms: 1_763_856_000_000 + ms }
     }
@@ -475,7 +476,7 @@ pub(super) mod tests {
         }
     }
 
-    /// A model that has had this answer.
+    /// A model that has received this reply.
     pub(in crate::ctl::watch) fn answered(entries: Vec<Entry<ResourceStatus>>) -> Model {
         let mut model = Model::new(at(0), Vec::new());
         model.on_asked(at(0));

@@ -1,5 +1,4 @@
-//! The terminal: taken over, and given back as it was, whatever happens: at the end, for Ctrl-Z, when hastmonctl fails or panics.
-//! Decides nothing.
+//! Sets up the terminal for `watch` and always restores it: on exit, on Ctrl-Z, on errors and on panics.
 
 use std::io;
 use std::panic;
@@ -12,22 +11,22 @@ use ratatui::{Frame, TerminalOptions, Viewport};
 
 use super::model::{Input, Key};
 
-/// The alternate screen is left and the cursor shown: by one write, which no lock can hold up.
+/// Leaves the alternate screen and shows the cursor. It is sent in a single write that needs no lock.
 const LEAVE: &[u8] = b"\x1b[?1049l\x1b[?25h";
-/// The size of a terminal that does not know its own, such as a serial line.
+/// The size assumed for a terminal that does not report one, such as a serial line.
 const UNKNOWN: (u16, u16) = (80, 24);
 
-/// The terminal, while it is ours.
+/// The terminal in raw mode on the alternate screen. Dropping it restores the terminal.
 pub(super) struct Terminal {
     screen: ratatui::Terminal<CrosstermBackend<io::Stdout>>,
     area: Rect,
 }
 
 impl Terminal {
-    /// Takes it over.
+    /// Sets up the terminal, and installs a panic hook that restores it.
     ///
     /// # Errors
-    /// The system refuses it.
+    /// If the terminal cannot be set up.
     pub(super) fn take() -> io::Result<Self> {
         let default = panic::take_hook();
         panic::set_hook(Box::new(move |panic| {
@@ -46,30 +45,30 @@ impl Terminal {
         self.redraw()
     }
 
-    /// Takes it again after others had it. How it was meanwhile is how it is given back.
+    /// Sets up the terminal again after another program has used it, for example after SIGCONT.
     ///
     /// # Errors
-    /// The system refuses it.
+    /// If the terminal cannot be restored or set up.
     pub(super) fn take_again(&mut self) -> io::Result<()> {
         give_back()?;
         self.enter()
     }
 
-    /// Lets the shell have it, as for Ctrl-Z; returns when it is ours again.
+    /// Restores the terminal and suspends the process, as for Ctrl-Z. Returns when the process is continued.
     ///
     /// # Errors
-    /// The system refuses it.
+    /// If the terminal cannot be restored or set up, or the signal cannot be sent.
     pub(super) fn suspend(&mut self) -> io::Result<()> {
         give_back()?;
-        // To all who were started together. In a group that nobody could wake up, the system ignores it.
+        // Signal the whole process group. The system ignores this in an orphaned group, which nobody could continue.
         rustix::process::kill_current_process_group(rustix::process::Signal::TSTP)?;
         self.enter()
     }
 
-    /// Writes everything again at the next drawing.
+    /// Clears the screen, so that the next draw writes everything.
     ///
     /// # Errors
-    /// The terminal cannot be written to.
+    /// If the terminal cannot be written to.
     pub(super) fn redraw(&mut self) -> io::Result<()> {
         execute!(io::stdout(), terminal::Clear(terminal::ClearType::All))?;
         self.screen = screen(self.area)?;
@@ -93,19 +92,19 @@ impl Terminal {
 
 impl Drop for Terminal {
     fn drop(&mut self) {
-        // It may be gone.
+        // The terminal may be gone.
         let _ = give_back();
     }
 }
 
-/// Gives it back as it was; more than once does no harm.
+/// Restores the terminal. It is safe to call more than once.
 fn give_back() -> io::Result<()> {
     let mode = terminal::disable_raw_mode();
     rustix::io::write(rustix::stdio::stdout(), LEAVE)?;
     mode
 }
 
-/// A screen of which nothing is written yet. (Its own `clear` would ask the terminal where the cursor is, and wait for the answer.)
+/// A new, empty screen buffer. ratatui's own `clear` would query the cursor position and wait for the reply.
 fn screen(area: Rect) -> io::Result<ratatui::Terminal<CrosstermBackend<io::Stdout>>> {
     let options = TerminalOptions { viewport: Viewport::Fixed(area) };
     ratatui::Terminal::with_options(CrosstermBackend::new(io::stdout()), options)
@@ -117,10 +116,10 @@ fn area() -> Rect {
     Rect::new(0, 0, columns, rows)
 }
 
-/// Waits for the next key, or another size of the window. Blocks.
+/// Blocks until the next key press or window resize.
 ///
 /// # Errors
-/// The terminal cannot be read.
+/// If the terminal cannot be read.
 pub(super) fn next() -> io::Result<Input> {
     loop {
         match event::read()? {
@@ -152,7 +151,7 @@ mod tests {
     use super::*;
     use std::process::Command;
 
-    /// Not a test of its own: what the next one runs on a terminal.
+    /// A helper, not a test: the next test runs it on a terminal.
     #[test]
     #[ignore = "it panics, and needs a terminal"]
     fn panics_on_purpose() {

@@ -1,5 +1,5 @@
-//! How `watch` looks: a model becomes the cells of a screen, of whatever size. Decides nothing but that: what there is to show stands in the
-//! model. Every text from outside goes through [`clean`], so nothing that the daemon or the history says can steer the terminal.
+//! Renders the `watch` model on a screen of any size. All external text passes through [`clean`], so the daemon and the
+//! history cannot inject terminal control sequences.
 
 use std::time::Duration;
 
@@ -18,11 +18,11 @@ use crate::ctl::view::{Summary, summarize};
 use crate::os::log::{clean, format_line};
 use crate::text::wrap;
 
-/// Columns that the name of a resource gets at least, and at most.
+/// The minimum and maximum width of the resource name column.
 const NAME: (u16, u16) = (6, 24);
-/// What marks a row stands before its name: `>` the selected one, `!` that something is wrong.
+/// The width of the markers before a name: `>` for the selected row, `!` for a problem.
 const MARK: u16 = 2;
-/// Columns of the table after the name: its title, how wide it is, and which go first where there is no room (the highest number).
+/// The table columns after the name: title, width and rank. The highest rank is dropped first on a narrow screen.
 const COLUMNS: [(&str, u16, u8); 7] = [
     ("ROLE", 9, 3),
     ("STATE", 10, 1),
@@ -32,14 +32,14 @@ const COLUMNS: [(&str, u16, u8); 7] = [
     ("PROTECTION", 13, 7),
     ("STANDBY", 7, 6),
 ];
-/// Columns of the nodes of a resource, with their widths.
+/// The columns of the node table, with their widths.
 const NODE_COLUMNS: [(&str, u16); 6] =
     [("NODE", 12), ("ROLE", 9), ("STATE", 10), ("CONNECTION", 13), ("SINCE", 7), ("PRIORITY", 8)];
-/// Lines that what a command prints may take.
+/// The maximum number of lines for a command's output.
 const COMMAND_LINES: u16 = 8;
-/// With fewer lines than these the table has all of them.
+/// Below this height, the table gets all lines.
 const SMALL: u16 = 8;
-/// Lines that a question may take at the bottom.
+/// The maximum number of lines for the prompt at the bottom.
 const PROMPT_LINES: usize = 3;
 
 const KEYS: &str = "j/k select  s switch over  p pause  u resume  ? help  q quit";
@@ -59,7 +59,7 @@ const HELP: [&str; 13] = [
     "LEASE: how long it is held here; with a node: whom our vote is bound to",
 ];
 
-/// What does not come from the model: whether colours are wanted, and the zone of times.
+/// Display settings that are not part of the model: colours and the time zone.
 #[derive(Clone, Debug)]
 pub(super) struct Look {
     pub(super) has_colours: bool,
@@ -85,14 +85,14 @@ impl Look {
 const BOLD: Style = Style::new().bold();
 const PLAIN: Style = Style::new();
 
-/// Lines from the top down, as far as there is room.
+/// A screen area that is filled from the top. Lines that do not fit are dropped.
 struct Page<'a> {
     buffer: &'a mut Buffer,
     area: Rect,
 }
 
 impl Page<'_> {
-    /// The next lines, so many of them as there are.
+    /// Splits off the next `lines` lines, or as many as remain.
     fn take(&mut self, lines: u16) -> Page<'_> {
         let area = Rect { height: lines.min(self.area.height), ..self.area };
         self.area.y += area.height;
@@ -116,7 +116,7 @@ impl Page<'_> {
         }
     }
 
-    /// Cells of given widths, one column apart, after a mark of its own width.
+    /// Writes a row: the marker, then cells of the given widths, one column apart.
     fn cells(&mut self, mark: &str, cells: &[(u16, String, Style)]) {
         let area = self.take(1).area;
         if area.height == 0 {
@@ -156,7 +156,7 @@ pub(super) fn draw(model: &Model, now: Now, look: &Look, frame: &mut Frame<'_>) 
     prompt.iter().for_each(|line| page.line(line, if is_question { Style::new().reversed() } else { BOLD }));
 }
 
-/// The line at the bottom: a question, what there is to say to the last key, or the keys.
+/// The bottom lines: a question, the response to the last key, or the key list.
 fn prompt(model: &Model, width: usize) -> Vec<String> {
     let text = match (&model.mode, &model.notice) {
         (Mode::Confirm(command), _) => {
@@ -172,7 +172,8 @@ fn prompt(model: &Model, width: usize) -> Vec<String> {
     wrap(&text, width).into_iter().take(PROMPT_LINES).collect()
 }
 
-/// The summary, as `status` has it; or that the daemon is silent. At the end of the line: which node this is, and the time.
+/// Draws the top line: the `status` summary or a notice that the daemon is silent, with the node name and the time on
+/// the right.
 fn head(page: &mut Page<'_>, model: &Model, now: Now, look: &Look) {
     let area = page.area;
     let node = model.entries().iter().find_map(detail).map(|detail| format!("{} ", clean(&detail.node)));
@@ -190,7 +191,7 @@ fn head(page: &mut Page<'_>, model: &Model, now: Now, look: &Look) {
         let rest = troubles.iter().flat_map(|(text, style)| [("; ", PLAIN), (text.as_str(), *style)]);
         page.parts(&[(counts.as_str(), BOLD)].into_iter().chain(rest).collect::<Vec<_>>());
     }
-    // Where there is room for both: what is wrong is worth more than the time.
+    // Draw the node and time only if there is space: problems are more important.
     let length = u16::try_from(corner.chars().count()).unwrap_or(u16::MAX);
     let Some(x) = area.right().checked_sub(length).filter(|x| *x >= area.x && area.height > 0) else { return };
     let is_free = (x..area.right()).all(|x| page.buffer.cell((x, area.y)).is_none_or(|cell| cell.symbol() == " "));
@@ -203,7 +204,8 @@ fn detail(entry: &Entry<ResourceStatus>) -> Option<&Detail> {
     entry.outcome.as_ref().ok()?.detail.as_ref()
 }
 
-/// The table, the selected resource, the command, the events: each gets what it needs within its share, the last one what is left.
+/// Draws the table, the command output, the selected resource and the events. Each gets the height it needs up to its
+/// share, and the events get the rest.
 fn parts(page: &mut Page<'_>, model: &Model, now: Now, look: &Look) {
     let rows = u16::try_from(model.entries().len()).unwrap_or(u16::MAX).saturating_add(1);
     let share = if page.area.height < SMALL { page.area.height } else { page.area.height.saturating_mul(2) / 5 };
@@ -227,7 +229,7 @@ fn parts(page: &mut Page<'_>, model: &Model, now: Now, look: &Look) {
 }
 
 fn table(page: &mut Page<'_>, model: &Model, now: Now, look: &Look) {
-    // The columns up to a rank, and what they take.
+    // The total width of the columns up to a rank.
     let width =
         |last: u8| COLUMNS.iter().filter(|(.., rank)| *rank <= last).map(|(_, width, _)| width + 1).sum::<u16>();
     let ranks = COLUMNS.iter().map(|(.., rank)| *rank);
@@ -241,7 +243,7 @@ fn table(page: &mut Page<'_>, model: &Model, now: Now, look: &Look) {
     let count = model.entries().len();
     let titles = COLUMNS.map(|(title, ..)| title.to_string());
     let room = usize::from(page.area.height).saturating_sub(1);
-    // The selected row is in view.
+    // Scroll so that the selected row is visible.
     let first = (model.selected() + 1).saturating_sub(room).min(count.saturating_sub(room));
     let title = if count > room { format!("{}/{count}", model.selected() + 1) } else { "RESOURCE".to_string() };
     page.cells("", &row(title, titles, BOLD));
@@ -278,7 +280,7 @@ fn cells(model: &Model, now: Now, entry: &Entry<ResourceStatus>) -> [String; 7] 
         (false, None, Some((holder, left))) => format!("{} {}", clean(holder), seconds(model.left(now, *left))),
         (false, None, None) => dash(),
     };
-    // A primary counts votes; others count those that they could have.
+    // A primary shows its votes; other nodes show the votes that they could get.
     let votes = if status.role == Role::Primary { detail.votes } else { detail.in_reach };
     [
         status.role.to_string(),
@@ -291,7 +293,7 @@ fn cells(model: &Model, now: Now, entry: &Entry<ResourceStatus>) -> [String; 7] 
     ]
 }
 
-/// By whom it is paused, since when, and how many votes are kept for the primary.
+/// The `paused` status line: by whom, since when, and how many votes are pinned for the primary.
 fn paused(status: &ResourceStatus) -> Option<&str> {
     status.lines.iter().find(|(name, _)| name == "paused").map(|(_, value)| value.as_str())
 }
@@ -300,7 +302,7 @@ fn seconds(span: Duration) -> String {
     format!("{:.1} s", span.as_secs_f64())
 }
 
-/// A length of time that nobody wants to know to the second.
+/// Formats a duration in a single coarse unit.
 fn roughly(span: Duration) -> String {
     let s = span.as_secs();
     match s {
@@ -311,7 +313,7 @@ fn roughly(span: Duration) -> String {
     }
 }
 
-/// What is wrong with the selected resource, its nodes, and the connections that this node makes for it. Says how many lines it took.
+/// Draws the selected resource's problems, nodes and outbound connections. Returns the number of lines used.
 fn resource(page: &mut Page<'_>, entry: &Entry<ResourceStatus>, look: &Look) -> u16 {
     let height = page.area.height;
     page.heading(&clean(&entry.resource));
@@ -320,7 +322,7 @@ fn resource(page: &mut Page<'_>, entry: &Entry<ResourceStatus>, look: &Look) -> 
         page.line(&format!("paused: {}", clean(by)), look.of(false).bold());
     }
     let detail = status.detail.as_ref();
-    // A pause is the first of them; that line above has said more of it.
+    // A pause is the first problem in the list, and was already shown above in more detail.
     let is_told = usize::from(paused(status).is_some() && detail.is_some_and(|detail| detail.pause.is_some()));
     let troubles = detail.map_or(&[][..], |detail| detail.troubles.as_slice());
     for Trouble { is_grave, text, .. } in troubles.iter().skip(is_told) {
@@ -374,7 +376,7 @@ fn node_cells(node: &NodeDetail, is_me: bool) -> [(u16, String, Style); 6] {
 }
 
 fn choice(page: &mut Page<'_>, targets: &[Option<NodeDetail>], chosen: usize) {
-    // The chosen one is in view.
+    // Scroll so that the chosen target is visible.
     let room = usize::from(page.area.height);
     let first = (chosen + 1).saturating_sub(room);
     for (at, target) in targets.iter().enumerate().skip(first) {
@@ -520,7 +522,7 @@ j/k select  s switch over  p pause  u resume  ? help  q quit";
   db      run
 j/k select  s switch";
         assert_eq!(found, expected, "\n{found}");
-        // No size makes it fail.
+        // Drawing must not panic at any size.
         for width in 1..30 {
             for height in 1..12 {
                 for keys in [&[][..], &[Key::Char('s')], &[Key::Char('s'), Key::Enter], &[Key::Char('?')]] {

@@ -1,6 +1,7 @@
-//! What leads from a daemon to the next one if that is started with other options: the state directory says beside which pidfile the workers are, and a
-//! note beside the control socket tells hastmonctl the options. The files of the workers themselves are not in the state directory: they must be gone
-//! after a boot, and a disk that is full or hangs must hold up no `stop`.
+//! Lets the next daemon find this one's workers even if it is started with other options. A file in the state directory
+//! names the pidfile beside which the workers are, and a file beside the control socket tells hastmonctl the options.
+//! The workers' own files are not in the state directory: they must be gone after a boot, and a full or hanging disk
+//! must not block a `stop`.
 
 use std::path::{Path, PathBuf};
 
@@ -13,13 +14,15 @@ use crate::os::pidfile::Pidfile;
 pub(super) struct Trail {
     /// The pidfile beside which the workers have their files.
     pub(super) workers: PathBuf,
-    /// Where that is not the one of this daemon: no other daemon shall take it, and them with it.
+    /// The lock on that pidfile if it is not this daemon's own, so that no other daemon takes it and the workers with
+    /// it.
     earlier: Option<Pidfile>,
     notes: [PathBuf; 2],
 }
 
 impl Trail {
-    /// Follows that of the daemon before, and leaves its own. To be called while pidfile and state directory are locked.
+    /// Reads the previous daemon's pointer and writes this daemon's. Call it while the pidfile and the state directory
+    /// are locked.
     pub(super) fn follow(
         pidfile: &Path,
         statedir: &Path,
@@ -27,7 +30,7 @@ impl Trail {
         acquire: impl FnOnce(&Path) -> Option<Pidfile>,
     ) -> Self {
         let path = statedir.join("workers");
-        // A copy of the directory is another daemon's.
+        // The file starts with the directory's path, because a copy of the directory belongs to another daemon.
         let title = format!("{}\n", statedir.canonicalize().unwrap_or_default().display());
         let noted = note::read(&path).and_then(|(text, _)| text.strip_prefix(&title).map(PathBuf::from));
         let earlier = noted.as_deref().filter(|noted| *noted != pidfile && is_in_use(noted));
@@ -41,7 +44,7 @@ impl Trail {
         Self { workers, earlier, notes: [path, beside(&absolute(control.as_ref()), "options")] }
     }
 
-    /// Notes those that hastmonctl does not have itself. To be called when the control socket is this daemon's.
+    /// Saves the options that hastmonctl cannot know. Call it once this daemon owns the control socket.
     pub(super) fn note_options(&self, args: &DaemonArgs) {
         let option = |name, path: &Path| format!(" {name} {}", quoted(&absolute(path).to_string_lossy()));
         let options = [
@@ -50,19 +53,19 @@ impl Trail {
             args.legacy_peers.then(|| " --legacy-peers".to_string()),
         ];
         let [_, path] = &self.notes;
-        // It is for advice alone.
+        // The file is only used for advice, so errors are ignored.
         let _ = note::write(path, &options.into_iter().flatten().collect::<String>());
     }
 
-    /// Removes it, unless the next daemon has something to find.
+    /// Removes the pointer files, unless the next daemon needs them.
     pub(super) fn end(self) {
-        // One that stays is taken over.
+        // A pidfile that cannot be removed is taken over by the next daemon.
         let _ = self.earlier.map(Pidfile::remove);
         let [workers, options] = &self.notes;
         if !is_in_use(&self.workers) {
             note::remove(workers);
         }
-        // Roles are left only for a daemon that is to follow.
+        // The roles file remains only if another daemon is to follow.
         if !beside(&self.workers, "roles").exists() {
             note::remove(options);
         }

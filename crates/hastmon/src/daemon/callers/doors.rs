@@ -1,4 +1,5 @@
-//! The sockets that the daemon listens on, a task for each. Accepts whoever comes and tells the loop; reads nothing, and sends nobody away.
+//! The daemon's listening sockets, with one task each. A task passes every accepted connection to the main loop without
+//! reading or rejecting it.
 
 use std::io;
 use std::net::SocketAddr;
@@ -15,22 +16,23 @@ use crate::daemon::control_socket::ControlSocket;
 use crate::daemon::sockets::{BACKLOG, Sockets};
 use crate::os::clock;
 
-/// After accept has failed (no descriptors left, say) nobody is accepted for this long: the queue of the kernel holds those who come.
+/// The delay after `accept` has failed, for example for lack of descriptors. The kernel queues new connections
+/// meanwhile.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(200);
-/// As long as it fails, that is said so often.
+/// The interval at which a persistent `accept` failure is logged.
 const TELL_AGAIN: Duration = Duration::from_secs(60);
 
-/// Somebody who has just connected.
+/// A newly accepted connection.
 #[derive(Debug)]
 pub(in crate::daemon) enum Accepted {
     Network(TcpStream, SocketAddr),
-    /// At an address that is not in the file, with its first message.
+    /// A connection from an address that is not in the configuration, with its first message.
     Unknown(TcpStream, SocketAddr, List),
     Control(UnixStream),
     Metrics(TcpStream),
 }
 
-/// All of them.
+/// All listening sockets.
 #[derive(Debug)]
 pub(super) struct Doors {
     news: mpsc::Sender<News>,
@@ -39,7 +41,7 @@ pub(super) struct Doors {
     metrics: Option<Door<TcpListener>>,
 }
 
-/// A socket that somebody may connect to. When this is dropped, those who have connected by then are let in, and it is closed.
+/// A listening socket. When this is dropped, the connections already queued are accepted, and the socket is closed.
 #[derive(Debug)]
 struct Door<T> {
     socket: Rc<T>,
@@ -65,7 +67,7 @@ impl Doors {
         }
     }
 
-    /// Has these sockets from now on.
+    /// Switches to these sockets.
     pub(super) fn adopt(&mut self, sockets: Sockets) {
         if !Rc::ptr_eq(&sockets.network, &self.network.socket) {
             let address = sockets.network.local_addr().map_or_else(|_| "?".to_string(), |address| address.to_string());
@@ -103,7 +105,7 @@ where
                 Err(error) => pause_accepting(&error, place, &mut told).await,
             }
         }
-        // Those who are through the kernel's door already would be sent away by closing it.
+        // Accept the connections that the kernel has already queued, because closing the socket would reset them.
         for _ in 0..BACKLOG {
             tokio::select! {
                 biased;
@@ -119,7 +121,7 @@ async fn accept_network(listener: Rc<TcpListener>) -> io::Result<Accepted> {
     listener.accept().await.map(|(stream, peer)| Accepted::Network(stream, peer))
 }
 
-/// As the log calls it.
+/// The name of the metrics socket in the log.
 const METRICS: &str = "the address of metrics";
 
 async fn accept_metrics(listener: Rc<TcpListener>) -> io::Result<Accepted> {

@@ -1,38 +1,40 @@
-//! How many connections callers may have at once. Counts them, and says when there is no place; knows no socket.
+//! Limits the number of simultaneous inbound connections. Only counts them, and handles no sockets.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
 use std::rc::Rc;
 
-/// Connections of one address at once, besides [`PER_RESOURCE`]: enough for a host that starts many things at once, too few to be a burden.
+/// The base limit per address, to which [`PER_RESOURCE`] is added. Enough for a host that starts many things at once,
+/// but too few to be a burden.
 const PER_ADDRESS: usize = 32;
-/// Connections of one address at once for each resource: both of a handshake, a poll and a complaint.
+/// The additional connections per address for each resource: two for a handshake, a poll and a complaint.
 const PER_RESOURCE: usize = 4;
-/// Connections of all addresses at once, besides [`ALL_PER_RESOURCE`]: more than a cluster needs.
+/// The base limit for all addresses together, to which [`ALL_PER_RESOURCE`] is added. More than a cluster needs.
 const ALL_ADDRESSES: usize = 256;
-/// Connections of all addresses at once for each resource: of four other nodes, over two networks, and those that these replace.
+/// The additional connections of all addresses for each resource: four peers, two networks, and the connections that
+/// they replace.
 const ALL_PER_RESOURCE: usize = 16;
-/// Whatever the numbers above come to, this part of the process's descriptors is not for callers on the network: workers need them, and
-/// the administrator at the control socket.
+/// Network clients may use at most the descriptor limit divided by this value. Workers and the control socket need the
+/// rest.
 const KEPT_PART: u64 = 2;
-/// Connections to the control socket at once.
+/// The maximum number of connections to the control socket.
 const MAX_CONTROL: usize = 64;
-/// Collectors of metrics at once: more than anybody has, and what each is answered takes memory.
+/// The maximum number of simultaneous metrics collectors. Each reply takes memory.
 const MAX_COLLECTORS: usize = 8;
 
-/// Who share their places.
+/// A group of clients that share one connection limit.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Whose {
-    /// All at the control socket.
+    /// All clients of the control socket.
     Control,
-    /// All at an address of the configuration.
+    /// All clients at one configured address.
     Address(IpAddr),
-    /// A node that has shown its key at another address. Several may be behind one translator.
+    /// A node that has proved its key from another address. Several nodes may be behind one NAT.
     Node(IpAddr, String),
 }
 
 impl Whose {
-    /// Where on the network they are.
+    /// The group's network address.
     pub(super) const fn address(&self) -> Option<IpAddr> {
         match self {
             Self::Control => None,
@@ -48,31 +50,31 @@ pub(super) struct Slot {
     pub(super) address: Option<IpAddr>,
 }
 
-/// Those that are taken.
+/// The connection counts.
 #[derive(Debug)]
 pub(super) struct Places {
-    /// A copy of it goes with each connection.
+    /// Each connection holds a clone of its group's counter.
     counts: HashMap<Whose, Rc<()>>,
-    /// As many connections on the network as the descriptors allow.
+    /// The number of network connections that the descriptor limit allows.
     most: usize,
-    /// A copy of it goes with each collector of metrics.
+    /// Each metrics collector holds a clone of this counter.
     collectors: Rc<()>,
 }
 
 impl Places {
-    /// `descriptors`: how many this process may have; `None`: any number.
+    /// `descriptors` is the process's descriptor limit; `None` means unlimited.
     pub(super) fn new(descriptors: Option<u64>) -> Self {
         let most = descriptors.and_then(|all| usize::try_from(all / KEPT_PART).ok()).unwrap_or(usize::MAX);
         Self { counts: HashMap::new(), most, collectors: Rc::default() }
     }
 
-    /// A place in a daemon with so many resources, or why there is none.
+    /// Takes a slot for a connection, or says why there is none. The limits grow with `resources`.
     pub(super) fn take(&mut self, whose: &Whose, resources: usize) -> Result<Slot, String> {
         self.counts.retain(|_, count| Rc::strong_count(count) > 1);
         let address = whose.address();
         let limit = if address.is_some() { PER_ADDRESS + PER_RESOURCE * resources } else { MAX_CONTROL };
         let all = self.most.min(ALL_ADDRESSES + ALL_PER_RESOURCE * resources);
-        // The control socket has its own limit: the administrator gets in when the network is full.
+        // The control socket has its own limit, so the administrator can connect when the network slots are full.
         let is_full = address.is_some() && self.on_network() >= all;
         let count = self.counts.entry(whose.clone()).or_default();
         if is_full || Rc::strong_count(count) > limit {
@@ -81,13 +83,13 @@ impl Places {
         Ok(Slot { _count: Rc::clone(count), address })
     }
 
-    /// A place for a collector of metrics.
+    /// Takes a slot for a metrics collector.
     pub(super) fn for_collector(&self) -> Option<Slot> {
         let is_free = Rc::strong_count(&self.collectors) <= MAX_COLLECTORS;
         is_free.then(|| Slot { _count: Rc::clone(&self.collectors), address: None })
     }
 
-    /// Descriptors that callers on the network could have, and do not use.
+    /// The number of descriptors available to network clients that are unused.
     pub(super) fn spare(&self) -> usize {
         self.most.saturating_sub(self.on_network())
     }

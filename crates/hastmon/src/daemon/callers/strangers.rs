@@ -1,5 +1,5 @@
-//! Callers at addresses that are not in the file, until their first message has shown that they have a key. Holds the limits on them; says nothing to
-//! any of them, and never judges a message.
+//! Clients at addresses that are not in the configuration, until their first message proves a key. Enforces the limits
+//! on them, but sends them nothing and does not verify messages.
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::{IpAddr, SocketAddr};
@@ -15,33 +15,36 @@ use super::doors::Accepted;
 use crate::daemon::News;
 use crate::net::MessageReader;
 
-/// Those whose first message is waited for at once. A node sends it as soon as it is connected, and needs no place when it is there already.
+/// The maximum number of clients whose first message is awaited. A node sends it right after connecting, and needs no
+/// slot if it has already arrived.
 const MAX_WAITING: usize = 64;
-/// Bytes in their first message: enough for that of a resource with as many nodes as there may be, each with a name as long as a host's.
+/// The size limit of the first message, in bytes. Enough for a resource with the maximum number of nodes with the
+/// longest host names.
 const FIRST_LIMIT: usize = 8 << 10;
-/// How long it is waited for: enough for a packet that is lost and sent again.
+/// The timeout for the first message. Enough for one retransmitted packet.
 const FIRST_TIME: Duration = Duration::from_secs(2);
-/// Addresses from which a second attempt is expected at once: more than a cluster has. Further ones are told of without that patience.
+/// The maximum number of addresses from which a second attempt is expected; more than a cluster has. Further ones are
+/// reported at once.
 const MAX_EXPECTED: usize = 64;
-/// How long it is expected: the time for its first message, and as much to connect.
+/// The timeout for the second attempt: the time for its first message, and as much to connect.
 const SECOND_TIME: Duration = Duration::from_secs(4);
 
-/// All of them.
+/// All unauthenticated clients.
 #[derive(Debug)]
 pub(super) struct Strangers {
     news: mpsc::Sender<News>,
-    /// The oldest first. Whose sender is dropped is sent away.
+    /// The clients whose first message is awaited, oldest first. Dropping a sender closes its connection.
     waiting: Vec<(IpAddr, oneshot::Sender<()>)>,
-    /// These are told of unless their sender is dropped in time.
+    /// The addresses that are reported as unknown unless their sender is dropped in time.
     expected: HashMap<IpAddr, oneshot::Sender<()>>,
 }
 
-/// What has come of a caller so far.
+/// The outcome of trying to read a client's first message.
 pub(super) enum First {
     Said(TcpStream, List),
-    /// The loop hears of it later.
+    /// The message has not arrived yet, and goes to the main loop later.
     Awaited,
-    /// It is no node, or there is no place.
+    /// The client is not a node, or there is no free slot.
     SentAway,
 }
 
@@ -50,10 +53,11 @@ impl Strangers {
         Self { news, waiting: Vec::new(), expected: HashMap::new() }
     }
 
-    /// Reads a first message of protocol 1. `spare`: descriptors that known callers could have, and do not use.
+    /// Reads a first message of protocol 1. `spare` is the number of descriptors that known clients leave unused.
     pub(super) fn hear(&mut self, mut stream: TcpStream, peer: SocketAddr, spare: usize) -> First {
         let mut reader = MessageReader::taking(&[Version::V1], FIRST_LIMIT);
-        // Of a thousand workers that are accepted in a row none takes the place of another.
+        // Read a message that has already arrived without taking a slot, so that a burst of connections does not evict
+        // any.
         match reader.next_at_once(&stream) {
             Ok(Some(message)) => return First::Said(stream, message),
             Ok(None) if spare > 0 => {}
@@ -81,7 +85,8 @@ impl Strangers {
         First::Awaited
     }
 
-    /// Sends away until so many are left: each time the oldest of the address that has most. So a crowd that says nothing keeps no node out.
+    /// Closes connections until at most `most` remain, each time the oldest of the address with the most. A flood of
+    /// silent connections therefore cannot lock a node out.
     pub(super) fn keep_within(&mut self, most: usize) {
         self.waiting.retain(|(_, place)| !place.is_closed());
         while self.waiting.len() > most {
@@ -93,7 +98,8 @@ impl Strangers {
         }
     }
 
-    /// A first attempt was closed. It is told of only if no second one follows: each connection of a node begins like that.
+    /// Records a closed first attempt. It is reported only if no second one follows, because every connection of a node
+    /// begins this way.
     pub(super) fn expect_again(&mut self, address: IpAddr) -> Option<Input> {
         self.expected.retain(|_, patience| !patience.is_closed());
         if self.expected.contains_key(&address) {
@@ -113,7 +119,7 @@ impl Strangers {
         None
     }
 
-    /// The second attempt has come.
+    /// Records that the second attempt has arrived.
     pub(super) fn expect_no_more(&mut self, address: IpAddr) {
         self.expected.remove(&address);
     }

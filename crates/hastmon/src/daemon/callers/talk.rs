@@ -1,4 +1,5 @@
-//! One connection of a caller: its first message, its answer, and what a node says later. Reads and writes; never looks into a message.
+//! I/O on one inbound connection: the first message, the reply, and a peer's later messages. Does not interpret any
+//! message.
 
 use std::time::Duration;
 
@@ -15,15 +16,15 @@ use crate::outbox::Unsent;
 use crate::session::SessionError;
 use crate::ways::{self, Line};
 
-/// A caller that has not said what it wants after this time is sent away, and one that does not take its answer, too.
+/// The time within which a client must send its request, and within which it must read the reply.
 pub(super) const TALK_TIME: Duration = Duration::from_secs(5);
 
-/// A connection whose first message has been read, or was not to be had.
+/// A connection whose first message has been read, or could not be.
 #[derive(Debug)]
 pub(in crate::daemon) struct Heard {
     pub(super) conn: ConnId,
     pub(super) caller: Caller,
-    /// With the connection. `Err(None)`: it was closed without a word, which harms nobody.
+    /// The message with its connection. `Err(None)` means that the client closed without sending, which is harmless.
     pub(super) message: Result<(Version, List, Stream, Slot), Option<String>>,
 }
 
@@ -67,7 +68,7 @@ pub(super) async fn hear(mut stream: Stream, slot: Slot, conn: ConnId) -> Heard 
                 let said = tokio::time::timeout(TALK_TIME, reader.next_with_version(stream)).await;
                 (Caller::Network { peer, local }, said)
             }
-            // Gone before it was heard.
+            // The client disconnected before anything was read.
             _ => (Caller::ControlSocket(None), Ok(Err(NetError::Closed))),
         },
     };
@@ -80,7 +81,7 @@ pub(super) async fn hear(mut stream: Stream, slot: Slot, conn: ConnId) -> Heard 
     Heard { conn, caller, message }
 }
 
-/// Hears and tells a node over a link, until it ends; says why, when there is something to say.
+/// Exchanges messages with a peer until the link ends. Returns the reason, if it is worth logging.
 pub(super) async fn converse(
     conn: ConnId,
     line: Line,
@@ -88,8 +89,8 @@ pub(super) async fn converse(
     news: &mpsc::Sender<News>,
 ) -> Option<String> {
     let hear = async |heard| {
-        // Of a way who has called tells.
-        // Room first: a task keeps memory for all that it holds while it waits, and there is one for each resource and node.
+        // Path events are reported by the connecting side. Reserve queue space first: a waiting task keeps memory for
+        // all that it holds, and there is one task per resource and node.
         if let ways::Heard::Message(message) = heard
             && let Ok(room) = news.reserve().await
         {
@@ -97,7 +98,7 @@ pub(super) async fn converse(
         }
         Ok(())
     };
-    // That the other side has ended is not worth a line of its own.
+    // A peer closing the connection does not need its own log line.
     let is_worth_telling =
         |error: &SessionError| !matches!(error, SessionError::Net(NetError::Closed | NetError::Io(_)));
     line.converse(unsent, hear).await.filter(is_worth_telling).map(|error| error.to_string())

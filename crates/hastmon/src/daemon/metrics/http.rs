@@ -1,26 +1,26 @@
-//! As much of HTTP/1.1 as a collector of metrics needs: one GET on a connection, answered and closed. Never reads a body, never keeps a
-//! connection, never waits for long.
+//! The subset of HTTP/1.1 that a metrics collector needs: one GET per connection, which is then closed. Never reads a
+//! body, and uses short timeouts.
 
 use std::time::Duration;
 
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
-/// A collector that has not asked after this time is sent away, and one that does not take its answer, too.
+/// The time within which a collector must send its request, and within which it must read the reply.
 const TALK_TIME: Duration = Duration::from_secs(5);
 /// The longest request with its headers, in bytes: those of Prometheus and of browsers are shorter.
 const MAX_REQUEST: usize = 8 << 10;
-/// How much is read at once.
+/// The initial size of the read buffer.
 const CHUNK: usize = 1024;
 
-/// What a request comes to.
+/// A parsed request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Wanted {
     Metrics { with_body: bool },
     Refused(&'static str),
 }
 
-/// Hears one request; `metrics` is asked for the text when it is wanted, and says `None` when there is none to be had.
+/// Serves one request. `metrics` is called for the text if needed, and returns `None` if it is unavailable.
 pub(in crate::daemon) async fn serve(mut stream: TcpStream, metrics: impl AsyncFnOnce() -> Option<String>) {
     let Ok(Some(head)) = tokio::time::timeout(TALK_TIME, head(&mut stream)).await else { return };
     let (status, body, with_body) = match understand(&head) {
@@ -41,7 +41,7 @@ pub(in crate::daemon) async fn serve(mut stream: TcpStream, metrics: impl AsyncF
     if with_body {
         answer.push_str(&body);
     }
-    // Who does not take the answer has itself to blame.
+    // A client that does not read the reply in time loses it.
     let _ = tokio::time::timeout(TALK_TIME, async {
         stream.write_all(answer.as_bytes()).await?;
         stream.shutdown().await
@@ -49,7 +49,7 @@ pub(in crate::daemon) async fn serve(mut stream: TcpStream, metrics: impl AsyncF
     .await;
 }
 
-/// All up to the empty line; `None`: it does not come, or is too long.
+/// Reads up to the empty line. Returns `None` if it does not arrive or the head is too long.
 async fn head(stream: &mut TcpStream) -> Option<Vec<u8>> {
     let mut head = Vec::with_capacity(CHUNK);
     while !head.windows(4).any(|end| end == b"\r\n\r\n") {
@@ -98,7 +98,7 @@ mod tests {
         assert_eq!(understand(b"\xff\xfe\r\n\r\n"), Wanted::Refused("400 Bad Request"));
     }
 
-    /// What comes back for these bytes.
+    /// The server's response to `request`.
     fn answer(request: &[u8]) -> String {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         runtime.block_on(async {

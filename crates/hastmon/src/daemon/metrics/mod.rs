@@ -1,5 +1,5 @@
-//! What is measured: numbers that events add to, and what the daemon knows at the moment of the question. Names and units are those of
-//! Prometheus's conventions, and stay as they are: dashboards and alerts go by them.
+//! The daemon's metrics: counters that events increase, and gauges read at the time of the scrape. Names and units
+//! follow Prometheus conventions and must not change, because dashboards and alerts use them.
 
 pub(in crate::daemon) mod http;
 mod text;
@@ -22,13 +22,14 @@ use self::text::{Text, Type};
 use super::notify::Counts;
 use crate::os::clock;
 
-/// The bounds of the durations of hooks, in seconds: from a `status` that costs nothing to a `start` that checks a file system.
+/// The histogram buckets for hook durations, in seconds: from a trivial `status` to a `start` that checks a file
+/// system.
 const BOUNDS: [&str; 12] = ["0.005", "0.01", "0.025", "0.05", "0.1", "0.25", "0.5", "1", "2.5", "5", "15", "60"];
-/// The same in microseconds.
+/// `BOUNDS` in microseconds.
 const BOUNDS_US: [u128; BOUNDS.len()] =
     [5_000, 10_000, 25_000, 50_000, 100_000, 250_000, 500_000, 1_000_000, 2_500_000, 5_000_000, 15_000_000, 60_000_000];
 
-/// What events add to.
+/// The counters that events increase.
 #[derive(Debug, Default)]
 pub(super) struct Metrics {
     began_unix_s: u64,
@@ -46,7 +47,8 @@ struct OfResource {
     hooks: BTreeMap<&'static str, Tally>,
 }
 
-/// The calls of one hook of one resource. Whoever adds to it at each heartbeat keeps it, and need not look it up by name.
+/// The run statistics of one hook of one resource. Code that updates them at each heartbeat keeps this handle, to avoid
+/// a lookup by name.
 pub(super) type Tally = Rc<RefCell<Durations>>;
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -68,13 +70,13 @@ impl Metrics {
     pub(super) fn new() -> Self {
         Self {
             began_unix_s: clock::unix_time_s(),
-            // Each from the start on: what has not happened yet is 0, so that the first time is seen as a rise.
+            // Start every counter at 0, so that the first event shows as an increase.
             events: Event::KINDS.iter().map(|kind| (*kind, 0)).collect(),
             ..Self::default()
         }
     }
 
-    /// An event.
+    /// Counts an event.
     pub(super) fn note(&mut self, resource: Option<&str>, event: &Event) {
         let count = event.count();
         *self.events.entry(event.kind()).or_default() += count;
@@ -98,7 +100,7 @@ impl Metrics {
         }
     }
 
-    /// For calls of `status` that say what the one before said.
+    /// The counter for `status` runs whose result is unchanged.
     pub(super) fn of_status(&mut self, resource: &str) -> Tally {
         Rc::clone(self.of(resource).hooks.entry(Hook::Status.name()).or_default())
     }
@@ -107,12 +109,12 @@ impl Metrics {
         self.resources.entry_ref(resource).or_default()
     }
 
-    /// What is no longer in the configuration is not measured any more.
+    /// Drops the metrics of resources that are no longer configured.
     pub(super) fn forget_gone(&mut self, daemon: &Daemon) {
         self.resources.retain(|name, _| daemon.resource(name).is_some());
     }
 
-    /// All of it, as a collector reads it.
+    /// All metrics in the Prometheus text format.
     pub(super) fn text(&self, now: Instant, daemon: &Daemon, notified: &Counts) -> String {
         let mut text = Text::default();
         text.family("hastmon_build_info", Type::Gauge, "The version of hastmon; always 1.");
@@ -157,7 +159,8 @@ impl Metrics {
         }
     }
 
-    /// Of each resource and each hook from the start on: what appears with its first failure has not risen, and raises no alert.
+    /// Writes a series for every resource and hook from the start. A series that first appears with a failure shows no
+    /// increase, and raises no alert.
     fn hooks(&self, text: &mut Text, daemon: &Daemon) {
         let of = |resource: &str, hook: &str| {
             self.resources.get(resource).and_then(|of| Some(*of.hooks.get(hook)?.borrow())).unwrap_or_default()
@@ -183,7 +186,7 @@ impl Metrics {
     }
 }
 
-/// A sample for each resource.
+/// Writes one sample for each resource.
 fn each(text: &mut Text, daemon: &Daemon, value: impl Fn(&Supervisor) -> f64) {
     for supervisor in daemon.resources() {
         text.sample(&[("resource", &supervisor.settings().name)], value(supervisor));

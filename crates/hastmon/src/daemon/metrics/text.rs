@@ -1,22 +1,23 @@
-//! The text format of Prometheus (0.0.4): families with their help and type, samples with labels. Knows no metric of ours.
+//! Writes the Prometheus text format (0.0.4): families with their help and type, and samples with labels. Knows none of
+//! hastmon's metrics.
 
 use std::fmt::Write as _;
 
-/// What a server of it says it is.
+/// The HTTP content type of the format.
 pub(super) const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
-/// What a number means.
+/// The type of a metric.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Type {
-    /// It goes up and down.
+    /// A value that goes up and down.
     Gauge,
-    /// It only grows; its name ends in `_total`.
+    /// A value that only grows. Its name ends in `_total`.
     Counter,
-    /// How many were how large.
+    /// Counts of observations by size.
     Histogram,
 }
 
-/// A text in the making. Every family is written once, with all its samples after it.
+/// The output being built. Each family is written once, followed by all its samples.
 #[derive(Debug, Default)]
 pub(super) struct Text {
     text: String,
@@ -36,12 +37,13 @@ impl Text {
         let _ = writeln!(self.text, "# HELP {name} {help}\n# TYPE {name} {word}");
     }
 
-    /// A sample of the family.
+    /// Writes a sample of the current family.
     pub(super) fn sample(&mut self, labels: &[(&str, &str)], value: f64) {
         self.line("", labels, value);
     }
 
-    /// The samples of a histogram: `counts[n]` are those of `bounds[n]` at most and more than the bound before; the last is for all others.
+    /// Writes the samples of a histogram. `counts[n]` counts the values above the previous bound and at most
+    /// `bounds[n]`. The last count is for all larger values.
     pub(super) fn histogram(&mut self, labels: &[(&str, &str)], bounds: &[&str], counts: &[u64], sum: f64) {
         let mut so_far = 0;
         let all = bounds.iter().copied().chain(["+Inf"]);
@@ -68,7 +70,7 @@ impl Text {
         };
     }
 
-    /// All of it.
+    /// Returns the finished text.
     pub(super) fn finish(self) -> String {
         self.text
     }

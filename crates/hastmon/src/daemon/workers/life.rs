@@ -1,4 +1,4 @@
-//! The task of one worker: hears it until it is gone, and finds out how it has ended. Decides nothing.
+//! The task of one worker: receives its messages until it is gone, and determines how it exited.
 
 use std::cell::Cell;
 use std::path::PathBuf;
@@ -24,9 +24,9 @@ use crate::ipc::FromWorker;
 use crate::os::pidfile::Pidfile;
 use crate::script::adopted;
 
-/// A process that dies may close its channel a moment before its lock. That is looked at so often,
+/// The interval for polling the lock. A dying process may close its channel a moment before its lock.
 const LOOK_EVERY: Duration = Duration::from_millis(2);
-/// and so many times.
+/// The maximum number of polls of the lock.
 const MOST_LOOKS: u32 = 50;
 
 pub(super) struct Life {
@@ -42,9 +42,9 @@ impl Life {
         Self { id, lock, line, news, was_killed: Cell::new(false) }
     }
 
-    /// Of a new worker, which is started when its turn has come.
+    /// Runs the task for a new worker, which is started once it gets a slot.
     pub(super) async fn of_new(self, title: String, starts: Rc<Starts>, forks: Rc<Forks>) {
-        // Boxed: the task keeps no memory for it afterwards.
+        // Boxed, so that the task does not keep this memory afterwards.
         let start =
             Box::pin(async { std::io::Result::Ok((starts.turn(&self.line.hurry).await?, forks.start(&title).await?)) });
         let (turn, (fork, channel)) = match start.await {
@@ -63,14 +63,14 @@ impl Life {
         self.end(how_ended(parting, exit)).await;
     }
 
-    /// Of a worker of an earlier daemon. Nobody tells its exit code.
+    /// Runs the task for a worker of an earlier daemon. Its exit code is not available.
     pub(super) async fn of_adopted(self, pid: Pid) {
         let parting = self.hear_all(pid, None).await;
         let holds_lock = || holder_of(&self.lock) == Some(pid);
         for _ in (0..MOST_LOOKS).take_while(|_| holds_lock()) {
             tokio::time::sleep(LOOK_EVERY).await;
         }
-        // It has hung up and lives on: it does not understand this daemon.
+        // The worker closed the channel but is still alive, so it does not understand this daemon.
         if holds_lock() {
             self.kill(pid);
         }
@@ -84,7 +84,7 @@ impl Life {
         self.tell(Input::WorkerExited(self.id, exit)).await;
     }
 
-    /// Passes on all that it says; gives its last words.
+    /// Forwards all messages of the worker, and returns its exit message, if any.
     async fn hear_all(&self, pid: Pid, turn: Option<Turn>) -> Option<Parting> {
         self.tell(Input::WorkerStarted(self.id, pid.as_raw_pid().unsigned_abs())).await;
         let mut parting = None;
@@ -99,7 +99,7 @@ impl Life {
                         room.send(News::Account(self.id, crate::os::clock::now(), adopted::account(account)))
                     }
                     FromWorker::Event(at, text) => {
-                        // One of another version is in the log alone.
+                        // An event from another version that cannot be parsed appears only in the log.
                         let event = adopted::from_json(text.as_bytes())
                             .unwrap_or_else(|| Box::new(Event::EventsLost { count: 1 }));
                         room.send(News::Told { resource: self.line.resource.clone(), at, event });
@@ -119,12 +119,14 @@ impl Life {
         parting
     }
 
-    /// Its next message; `None` when it is gone, or makes no sense and is ended. Kills it when asked to.
+    /// Receives the worker's next message, and kills it on request. Returns `None` if it is gone, or was killed for an
+    /// invalid message.
     async fn hear(&self, pid: Pid) -> Option<FromWorker> {
         let channel = self.line.channel()?;
         let heard = loop {
             tokio::select! {
-                // One that has closed its channel may have ended, and its pid be another's.
+                // Check the channel first. A worker that has closed it may have exited, and its pid may have been
+                // reused.
                 biased;
                 heard = channel.receive() => break heard,
                 () = self.line.hear_out.notified() => {
@@ -146,18 +148,18 @@ impl Life {
 
     fn kill(&self, pid: Pid) {
         self.was_killed.set(true);
-        // Fails only when it has ended already.
+        // Fails only if the worker has already exited.
         let _ = kill_process(pid, Signal::KILL);
     }
 
-    /// The loop that hears the news ends only with the process.
+    /// Sends an input to the main loop, which ends only with the process.
     async fn tell(&self, input: Input) {
         if let Ok(room) = self.news.reserve().await {
             room.send(News::Input(input));
         }
     }
 
-    /// Removes the lock that a dead worker could not remove itself. One that another worker holds stays.
+    /// Removes the lock that a dead worker could not remove itself, unless another worker holds it.
     fn remove_left_behind(&self) {
         let removed = Pidfile::acquire(&self.lock).and_then(|held| {
             remove_harmless_note(&self.lock);
@@ -172,7 +174,7 @@ impl Life {
 
 fn how_ended(parting: Option<Parting>, exit: Option<Exit>) -> WorkerExit {
     match (parting, exit) {
-        // Its last words count when nobody can tell how it ended.
+        // The exit message also counts if the exit status is unknown.
         (Some(parting), None | Some(Exit::Code(0))) => WorkerExit::Farewell(parting.into()),
         (_, Some(Exit::Code(code))) => WorkerExit::Code(code),
         (_, Some(Exit::Signal(signal))) => WorkerExit::Signal(signal),

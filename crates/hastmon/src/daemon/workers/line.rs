@@ -1,4 +1,5 @@
-//! What the daemon says to one worker: written at once, or in order as soon as the worker is there and has room. Never waits.
+//! The daemon's channel to one worker. Messages are written at once, or queued in order until the worker is connected
+//! and can accept them. Never blocks.
 
 use std::cell::{OnceCell, RefCell};
 use std::collections::VecDeque;
@@ -10,21 +11,21 @@ use tokio::sync::Notify;
 
 use crate::ipc::{Channel, ToWorker};
 
-/// Messages that may wait for a worker that is stuck, or has not begun: those of many minutes.
+/// The maximum number of messages queued for a stuck or unstarted worker. This covers many minutes.
 const MAX_UNSENT: usize = 1024;
-/// When the system lacks memory or descriptors, it is tried again after this time.
+/// The retry delay when the system lacks memory or descriptors.
 const RETRY: Duration = Duration::from_millis(10);
 
-/// Shared by the loop and the task of the worker.
+/// The channel to one worker, shared by the main loop and the worker's task.
 #[derive(Debug, Default)]
 pub(super) struct Line {
     pub(super) resource: String,
     channel: OnceCell<Channel>,
     unsent: RefCell<VecDeque<(ToWorker, Vec<OwnedFd>)>>,
     is_behind: Notify,
-    /// The worker must begin now, if it has not.
+    /// Signals that the worker must start now, if it has not yet.
     pub(super) hurry: Notify,
-    /// Its task is to say when nothing is left to be read.
+    /// Asks the worker's task to report when all pending messages have been read.
     pub(super) hear_out: Notify,
     pub(super) kill: Notify,
 }
@@ -34,7 +35,7 @@ impl Line {
         Self { resource, ..Self::default() }
     }
 
-    /// The worker is there.
+    /// Attaches the worker's channel and sends the queued messages.
     pub(super) fn connect(&self, channel: Channel) {
         self.channel.get_or_init(|| channel);
         self.flush();
@@ -44,7 +45,7 @@ impl Line {
         self.channel.get()
     }
 
-    /// Nothing waits here.
+    /// Whether the queue is empty.
     pub(super) fn is_clear(&self) -> bool {
         self.unsent.borrow().is_empty()
     }
@@ -62,7 +63,7 @@ impl Line {
         self.flush();
     }
 
-    /// Sends what had to wait, as fast as the worker takes it. Never ends.
+    /// Sends queued messages as fast as the worker accepts them. Never returns.
     pub(super) async fn catch_up(&self) {
         loop {
             self.is_behind.notified().await;
@@ -82,7 +83,7 @@ impl Line {
                 .try_send_with(message, &with.iter().map(AsFd::as_fd).collect::<Vec<_>>())
                 .map_err(|error| error.kind())
             {
-                // Its end is noticed where it is listened to.
+                // The receiving side detects the worker's exit.
                 Ok(()) | Err(io::ErrorKind::BrokenPipe | io::ErrorKind::ConnectionReset) => {}
                 Err(io::ErrorKind::InvalidInput) => {
                     self.give_up("cannot be told so much at once");

@@ -1,4 +1,5 @@
-//! Finds the guardians that earlier daemons have left. Their leases run out meanwhile, so all are asked at once, and none is waited for long.
+//! Finds the workers that earlier daemons left behind. Their leases run out meanwhile, so all are contacted at once,
+//! with a short timeout.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -14,18 +15,18 @@ use crate::ipc::{Channel, Greeting, ToWorker, VERSION};
 use crate::os::clock;
 use crate::os::pidfile::Pidfile;
 
-/// The search ends when nobody has answered for this part of what is left of the shortest permit,
+/// The search ends after no reply for the shortest permit's remaining time divided by this value.
 const PERMIT_PARTS: u32 = 8;
-/// but no sooner than this: one permit that is nearly over shall not cost all others;
+/// The minimum search timeout, so that one nearly expired permit does not cost all other leases.
 const SHORTEST_SILENCE: Duration = Duration::from_millis(30);
-/// and no later. Also on a busy machine a guardian has noticed by then that its daemon is gone.
+/// The maximum search timeout. Even on a busy host, a worker has noticed the loss of its daemon by then.
 const LONGEST_SILENCE: Duration = Duration::from_secs(1);
-/// Those that are silent are asked so often,
+/// The interval for polling workers that have not replied.
 const ASK_EVERY: Duration = Duration::from_millis(2);
-/// and so often after the search.
+/// The interval for polling silent workers after the search has ended.
 const ASK_LATE_EVERY: Duration = Duration::from_millis(250);
 
-/// A guardian that is connected, and has not been told anything.
+/// A worker that is connected but has not been sent anything.
 #[derive(Debug)]
 pub(super) struct Met {
     pub(super) channel: Channel,
@@ -38,9 +39,9 @@ impl Met {
         Some(Self { channel, pid: pid.map_or(Some(holder), Pid::from_raw)? })
     }
 
-    /// Nobody will adopt it.
+    /// Tells the worker that no daemon will adopt it.
     pub(super) fn dismiss(self) {
-        // Fails only when it has ended.
+        // Fails only if the worker has exited.
         let _ = self.channel.try_send(&ToWorker::Dismiss);
     }
 }
@@ -50,7 +51,7 @@ pub(super) fn holder_of(lock: &Path) -> Option<Pid> {
     Pid::from_raw(Pidfile::found(lock).filter(|found| found.is_held)?.pid.try_into().ok()?)
 }
 
-/// The guardians that wait for a daemon, by their locks. Those that answer too late are dismissed.
+/// Returns the workers that wait for a daemon, by lock path. Workers that reply too late are dismissed.
 pub(super) async fn search(locks: BTreeSet<PathBuf>) -> BTreeMap<PathBuf, (Met, Waiting)> {
     let mut silent: Vec<(PathBuf, Option<Met>)> = locks.into_iter().map(|lock| (lock, None)).collect();
     let (mut found, mut shortest, mut last_news) = (BTreeMap::new(), FOR_EVER, clock::now());
@@ -84,7 +85,7 @@ pub(super) async fn search(locks: BTreeSet<PathBuf>) -> BTreeMap<PathBuf, (Met, 
 enum Answer {
     NotYet(Option<Met>),
     Waits(Met, Box<Waiting>),
-    /// Or has ended.
+    /// The worker is exiting or has exited.
     Ends,
 }
 
@@ -98,7 +99,7 @@ fn ask(lock: &Path, met: Option<Met>) -> Answer {
     };
     let why = match met.channel.try_receive() {
         Ok(Some((Greeting { waiting: None, .. }, _))) => {
-            // It may be trying a `stop` again and again, which the next guardian does from now on.
+            // The worker may be retrying a `stop`. The next worker takes that over.
             met.dismiss();
             return Answer::Ends;
         }
@@ -116,7 +117,8 @@ fn ask(lock: &Path, met: Option<Met>) -> Answer {
     Answer::Ends
 }
 
-/// The guardian of a paused resource would wait for ever, and the next one for its lock.
+/// Dismisses a worker that replied too late. The worker of a paused resource would otherwise wait forever, and block
+/// the next worker on its lock.
 async fn dismiss_late(lock: PathBuf, holder: Pid) {
     while holder_of(&lock) == Some(holder) {
         if let Some(met) = Met::call(&lock, holder) {

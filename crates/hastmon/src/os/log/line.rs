@@ -1,9 +1,10 @@
-//! Makes one event one line: no newline, no control character and no right-to-left trick gets through, and no line grows without bound.
-//! Peers, hooks and the command line put their words into messages; a reader and a terminal must be able to trust what they see.
+//! Formats an event as one line of bounded length, without newlines, control characters or text direction overrides.
+//! Messages contain text from peers, hooks and the command line, which must not mislead a reader or control a terminal.
 
 use std::fmt::{self, Write};
 
-/// The longest text of an event, in bytes, before it is cut. Below what every syslogd takes whole, above what an administrator reads.
+/// The maximum length of an event's text, in bytes. Every syslogd accepts this much, and it is more than an
+/// administrator reads.
 pub(super) const TEXT_BYTES_MAX: usize = 2048;
 
 /// `[resource] text`, or `text` when the event is about no resource.
@@ -21,7 +22,7 @@ pub(crate) fn format(resource: Option<&str>, text: fmt::Arguments<'_>) -> String
     }
 }
 
-/// A text from outside as it may stand on a terminal.
+/// Sanitizes external text for display on a terminal.
 pub(crate) fn clean(text: &str) -> String {
     format(None, format_args!("{text}"))
 }
@@ -32,7 +33,7 @@ struct Line {
 }
 
 impl Line {
-    /// Adds what stands for `character`, or nothing when it does not fit.
+    /// Appends `character`, escaped if needed, or counts it as omitted if it does not fit.
     fn push(&mut self, character: char) {
         let shown = if is_deceptive(character) { character.escape_default().to_string() } else { character.into() };
         if self.text.len() + shown.len() <= TEXT_BYTES_MAX {
@@ -61,7 +62,7 @@ impl Write for Line {
     }
 }
 
-/// Control characters (C0, DEL, C1), and what changes the order or the end of a line without being one.
+/// Whether this is a control character (C0, DEL, C1), or another one that changes the direction or ends a line.
 pub(crate) fn is_deceptive(character: char) -> bool {
     character.is_control()
         || matches!(character, '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')

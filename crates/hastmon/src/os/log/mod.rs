@@ -1,9 +1,10 @@
-//! Where log lines go, behind the macros of the `log` crate: to stderr at start-up and in `hastmonctl`, to stderr through a thread in the
-//! foreground, to the system's log in the background. Never blocks a running loop; never decides what is worth a line.
+//! The backend of the `log` macros. Lines go directly to stderr at startup and in `hastmonctl`, to stderr through a
+//! thread in the foreground, and to syslog in the background. Logging never blocks a running loop.
 //!
-//! A line about a resource carries its name as the target: `warn!(target: name, "...")`. A line without a target is about the program.
-//! stderr shows `[LEVEL] [resource] text`; the system's log `hastmon[pid]: [resource] text`, with the level as its severity. Where systemd has
-//! connected stderr to its journal, a line there begins with its severity, too (sd-daemon(3)), and a loop in the foreground logs as in the background.
+//! A line about a resource has its name as the target: `warn!(target: name, "...")`. A line without a target is about
+//! the program. stderr shows `[LEVEL] [resource] text`, and syslog `hastmon[pid]: [resource] text` with the level as
+//! its severity. If systemd has connected stderr to its journal, lines there also start with their severity
+//! (sd-daemon(3)), and a foreground loop logs to syslog.
 
 mod line;
 pub(crate) use line::{clean, format as format_line, is_deceptive};
@@ -57,14 +58,15 @@ pub fn init(debug: u8) {
     });
 }
 
-/// From now on lines go where those of a loop go, which nothing may block: in the foreground to stderr, else to the system's log.
+/// Switches to the non-blocking output that a main loop needs: stderr through a thread in the foreground, otherwise
+/// syslog.
 ///
 /// # Errors
-/// No descriptor can be had; lines go on being written at once.
+/// Fails if no descriptor is free. Lines are then still written directly.
 pub fn to_place_of_loop(foreground: bool) -> io::Result<()> {
     if foreground && !*TO_JOURNAL {
-        // A thread writes there, so that a reader that stops reading never stops the caller. It has a descriptor of its own: it may be stuck in a write for
-        // long, and must not hold std's lock on stderr meanwhile.
+        // A thread does the writing, so that a stuck reader never blocks the caller. It has its own descriptor, because
+        // it must not hold std's lock on stderr while it is blocked.
         let stderr = std::os::fd::AsFd::as_fd(&io::stderr()).try_clone_to_owned()?;
         *LOGGER.lock() = Sink::Queue(Queue::new(stderr));
     } else {
@@ -73,7 +75,7 @@ pub fn to_place_of_loop(foreground: bool) -> io::Result<()> {
     Ok(())
 }
 
-/// Whether stderr is the journal's: systemd names the device and the number of what it has opened.
+/// Whether stderr is connected to the journal. systemd passes the stream's device and inode in the environment.
 static TO_JOURNAL: LazyLock<bool> = LazyLock::new(|| {
     let is = |stat: rustix::fs::Stat| {
         std::env::var("JOURNAL_STREAM").is_ok_and(|of| of == format!("{}:{}", stat.st_dev, stat.st_ino))
@@ -81,29 +83,29 @@ static TO_JOURNAL: LazyLock<bool> = LazyLock::new(|| {
     rustix::fs::fstat(io::stderr()).is_ok_and(is)
 });
 
-/// Whether what is written to stderr is thrown away.
+/// Whether stderr is `/dev/null`.
 pub fn is_stderr_nowhere() -> bool {
     let file = |stat: rustix::fs::Stat| (stat.st_dev, stat.st_ino);
     rustix::fs::fstat(io::stderr()).map(file).is_ok_and(|ours| rustix::fs::stat("/dev/null").map(file) == Ok(ours))
 }
 
-/// Shows a text of several lines about an error, made to be read as it is: with source lines and carets.
+/// Prints a multi-line error report unchanged, for example with source lines and carets.
 pub fn report(text: &str) {
     let lines = text.lines().map(|line| for_stderr(Level::Error, line) + "\n");
-    // When stderr is gone there is nobody left to tell.
+    // If stderr is gone, the error cannot be reported anywhere.
     let _ = io::stderr().write_all(lines.collect::<String>().as_bytes());
 }
 
-/// Starts the thread that writes to stderr now, for good: it has the scheduling of the thread that starts it. To be called before that gets
-/// precedence.
+/// Starts the stderr thread now and keeps it running. It inherits the caller's scheduling, so call this before raising
+/// the priority.
 pub fn keep_thread() {
     if let Sink::Queue(queue) = &*LOGGER.lock() {
         queue.begin(true);
     }
 }
 
-/// From now on lines go to the system's log. When it cannot be reached now, that is said where lines went so far; lines are kept, within a
-/// bound, until it can.
+/// Switches to syslog. If syslog is unreachable, that is logged to the previous output, and a limited number of lines
+/// is kept until it is reachable.
 pub fn to_syslog() {
     let (syslog, trouble) = Syslog::open(syslog::PATHS);
     if let Some(error) = trouble {
@@ -115,8 +117,8 @@ pub fn to_syslog() {
     *LOGGER.lock() = Sink::Syslog(syslog);
 }
 
-/// Offers the system's log again what it has not taken. To be called at each heartbeat, so that the end of a burst does not wait for the
-/// next event, and a thread that has ended leaves nothing. Costs nothing when nothing waits.
+/// Retries the lines that syslog has not accepted, and cleans up an exited log thread. Call it at each heartbeat, so
+/// that the end of a burst does not wait for the next event. It is cheap when nothing is pending.
 pub fn retry() {
     match &mut *LOGGER.lock() {
         Sink::Stderr => {}
@@ -134,8 +136,8 @@ pub fn flush() {
     }
 }
 
-/// A panic is an error of hastmon; in the background stderr is gone, so the log is the only place to tell it. It ends the process
-/// at once, in whatever thread it is: a worker or a daemon that cannot trust itself is replaced.
+/// Logs panics, because stderr is gone in the background. A panic in any thread aborts the process, so that the worker
+/// or daemon is replaced.
 fn log_panics() {
     std::panic::set_hook(Box::new(|panic| {
         let place = panic.location().map_or_else(String::new, |place| format!(" at {place}"));
@@ -165,10 +167,10 @@ impl Log for Logger {
         if !self.enabled(record.metadata()) || !is_wanted(record) {
             return;
         }
-        // Before the lock is taken: what is formatted may log or panic itself.
+        // Format before taking the lock, because formatting may itself log or panic.
         let text = line::format(resource_of(record), *record.args());
         match &mut *self.lock() {
-            // When stderr is gone there is nobody left to tell.
+            // If stderr is gone, the error cannot be reported anywhere.
             Sink::Stderr => drop(io::stderr().write_all(stderr_line(record.level(), &text).as_bytes())),
             Sink::Queue(queue) => queue.push(stderr_line(record.level(), &text).as_bytes()),
             Sink::Syslog(syslog) => syslog.push(record.level(), text),
@@ -200,7 +202,7 @@ fn stderr_line(level: Level, text: &str) -> String {
     for_stderr(level, &format!("[{word}] {text}\n"))
 }
 
-/// The journal takes the severity off the line.
+/// Prefixes the severity for the journal, which strips it from the line.
 fn for_stderr(level: Level, line: &str) -> String {
     if *TO_JOURNAL { format!("<{}>{line}", syslog::severity(level)) } else { line.to_string() }
 }

@@ -1,6 +1,6 @@
-//! Lines on their way to stderr in the foreground: a bounded queue and a thread that writes, which is there while there are lines: most workers have
-//! nothing to say most of the time, and a thread takes memory. A reader that stops reading (a pager, a full pipe, ^S) stops the thread, never the
-//! caller; lines that then find no room are lost and counted.
+//! A bounded queue of lines for stderr in the foreground, with a writer thread. The thread exists only while there are
+//! lines, because most workers rarely log and a thread takes memory. A stuck reader (a pager, a full pipe, ^S) blocks
+//! only that thread. Lines that do not fit are dropped and counted.
 
 use std::fs::File;
 use std::io::{ErrorKind, Write};
@@ -11,16 +11,16 @@ use std::{mem, thread};
 use hastmon_core::time::Duration;
 use rustix::event::{PollFd, PollFlags, poll};
 
-/// Bytes that may wait. Some hundred lines: a burst fits, and a stuck reader costs little memory.
+/// The queue size in bytes, a few hundred lines. A burst fits, and a stuck reader costs little memory.
 const PENDING_BYTES_MAX: usize = 64 << 10;
 
 /// The thread only copies bytes to a descriptor.
 const STACK_BYTES: usize = 64 << 10;
 
-/// It ends when nothing has come for so long, unless it is to stay.
+/// The idle time after which the thread exits, unless it must stay.
 const IDLE: Duration = Duration::from_secs(1);
 
-/// Lines waiting for, or in the hands of, a thread that writes them. Dropping it lets the thread end once it has written the rest.
+/// The lines queued for the writer thread. Dropping it lets the thread exit once it has written the rest.
 pub(super) struct Queue {
     shared: Arc<Shared>,
     out: OwnedFd,
@@ -36,13 +36,13 @@ struct Shared {
 struct State {
     /// Whole lines, each with its newline.
     pending: Vec<u8>,
-    /// Lines that found no room since the thread last took the pending ones.
+    /// The number of lines dropped since the thread last took the pending ones.
     lost: u64,
-    /// There is a thread.
+    /// A writer thread is running.
     has_thread: bool,
-    /// The last one, whose stack stays until it is joined.
+    /// The latest thread. Its stack stays allocated until it is joined.
     thread: Option<thread::JoinHandle<()>>,
-    /// It has taken lines and not yet written them all.
+    /// The thread has taken lines and not yet written them all.
     writing: bool,
     /// No more lines will come.
     closed: bool,
@@ -53,19 +53,19 @@ impl State {
         self.pending.is_empty() && self.lost == 0
     }
 
-    /// Only one that has written its last line is joined: another may be stuck for as long as its reader is.
+    /// Joins the thread only if it has finished. A running one may be blocked as long as its reader is.
     fn join_ended(&mut self) {
         let _ = self.thread.take_if(|_| !self.has_thread).map(thread::JoinHandle::join);
     }
 }
 
 impl Queue {
-    /// For lines that go to `out`.
+    /// Creates a queue that writes to `out`.
     pub(super) fn new(out: OwnedFd) -> Self {
         Self { shared: Arc::default(), out }
     }
 
-    /// Starts the thread, unless there is one. When the system has none to give, the lines wait, and the next one asks again.
+    /// Starts the thread unless it is running. If that fails, the lines stay queued and the next line tries again.
     pub(super) fn begin(&self, stays: bool) {
         let mut state = self.shared.lock();
         if state.has_thread {
@@ -80,12 +80,12 @@ impl Queue {
         state.has_thread = state.thread.is_some();
     }
 
-    /// Gives back the memory of a thread that has ended.
+    /// Frees the memory of a thread that has exited.
     pub(super) fn tidy(&self) {
         self.shared.lock().join_ended();
     }
 
-    /// Adds a line, which ends with its newline. Counts it as lost when there is no room.
+    /// Adds a line that ends with a newline, or counts it as lost if the queue is full.
     pub(super) fn push(&self, line: &[u8]) {
         let mut state = self.shared.lock();
         if state.pending.len() + line.len() <= PENDING_BYTES_MAX {
@@ -94,7 +94,7 @@ impl Queue {
             state.lost += 1;
         }
         drop(state);
-        // After that: a thread that was about to end has seen the line, or has ended.
+        // Do this after adding the line: a thread that was about to exit has now either seen it or exited.
         self.begin(false);
         self.shared.changed.notify_all();
     }
@@ -103,7 +103,7 @@ impl Queue {
     pub(super) fn flush(&self, limit: Duration) {
         let waiting = |state: &mut State| state.writing || !state.is_empty();
         if waiting(&mut self.shared.lock()) {
-            // There may have been none for the last line.
+            // Starting a thread for the last line may have failed.
             self.begin(false);
         }
         let _ = self.shared.changed.wait_timeout_while(self.shared.lock(), limit, waiting);
@@ -124,7 +124,8 @@ impl Shared {
     }
 }
 
-/// The thread. It swaps two buffers with the callers, so that it allocates nothing and holds the lock for a moment only.
+/// The writer thread. It swaps two buffers with the callers, so that it allocates nothing and holds the lock only
+/// briefly.
 fn write_while_lines_come(shared: &Shared, mut out: impl Write + AsFd, idle: Duration) {
     let mut batch = Vec::new();
     let mut lost = 0;
@@ -141,7 +142,7 @@ fn write_while_lines_come(shared: &Shared, mut out: impl Write + AsFd, idle: Dur
         let lost_behind_the_batch = mem::take(&mut state.lost);
         drop(state);
 
-        // A line for each write: lines of several processes on one pipe do not mix.
+        // Write one line at a time, so that lines of several processes on one pipe do not mix.
         for line in batch.split_inclusive(|byte| *byte == b'\n') {
             lost += u64::from(!write_whole(&mut out, line));
         }
@@ -159,7 +160,7 @@ fn note_of_lost(lost: u64) -> String {
     format!("[WARNING] {lost} log lines were lost: stderr did not take them.\n")
 }
 
-/// Whether all of it was written. Waits as long as it takes.
+/// Writes all bytes, blocking as long as needed. Returns whether it succeeded.
 fn write_whole(out: &mut (impl Write + AsFd), mut rest: &[u8]) -> bool {
     while !rest.is_empty() {
         match out.write(rest) {
@@ -207,7 +208,7 @@ mod tests {
         }
         queue.flush(Duration::from_millis(20));
 
-        // The reader wakes up. All that was kept comes, and the count of the rest behind it.
+        // The reader resumes. It gets all queued lines, followed by the count of the dropped ones.
         let mut lines = BufReader::new(reader).lines();
         let (mut kept, mut lost) = (0, 0);
         while kept + lost < COUNT {

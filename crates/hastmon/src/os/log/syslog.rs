@@ -1,8 +1,8 @@
-//! The way to the system's log: messages to its local socket, facility daemon, sent without ever waiting.
-//! What syslogd does not take at once is kept within a bound and offered again; beyond the bound lines are lost and counted.
+//! Sends log lines to the local syslog socket, with facility daemon, without blocking. Lines that syslogd does not
+//! accept at once are queued and retried. Beyond a limit they are dropped and counted.
 //!
-//! A line carries no time of day: every syslogd stamps what comes from its own host (and asks nobody for the time zone).
-//! A line that had to wait says for how long.
+//! Lines carry no timestamp, because every syslogd stamps local messages, which also avoids a time zone lookup. A
+//! delayed line says how long it waited.
 
 use std::collections::VecDeque;
 use std::io;
@@ -24,16 +24,16 @@ pub(super) const PATHS: &[&str] = &["/dev/log"];
 #[cfg(not(target_os = "linux"))]
 pub(super) const PATHS: &[&str] = &["/var/run/logpriv", "/var/run/log"];
 
-/// Bytes that may wait for syslogd. A queue of Linux holds as few as ten datagrams, which one hook that prints a page fills.
+/// The backlog size in bytes. A Linux socket queue may hold only ten datagrams, which one page of hook output fills.
 pub(super) const BACKLOG_BYTES_MAX: usize = 16 << 10;
 
 /// A line that waited at least this long says so.
 const LATE: Duration = Duration::from_secs(1);
 
-/// `LOG_DAEMON` of syslog(3), in its place of the priority.
+/// `LOG_DAEMON` of syslog(3), shifted into its position in the priority.
 const FACILITY_DAEMON: u8 = 3 << 3;
 
-/// The system's log, reached or not.
+/// The connection to syslog, which may currently be down.
 pub(super) struct Syslog {
     paths: Vec<PathBuf>,
     socket: Option<Socket>,
@@ -49,7 +49,7 @@ struct Waiting {
 }
 
 impl Syslog {
-    /// The system's log, and the error when it cannot be reached now. It is tried again with each line.
+    /// Connects to syslog. Also returns the error if it is unreachable now; each line then retries.
     pub(super) fn open(paths: &[&str]) -> (Self, Option<io::Error>) {
         let paths = paths.iter().map(PathBuf::from).collect();
         let mut syslog = Self { paths, socket: None, backlog: VecDeque::new(), backlog_bytes: 0, lost: 0 };
@@ -71,7 +71,7 @@ impl Syslog {
         self.drain();
     }
 
-    /// Sends what waits, as far as syslogd takes it now.
+    /// Sends as much of the backlog as syslogd accepts now.
     pub(super) fn drain(&mut self) {
         if self.socket.as_mut().is_some_and(|socket| socket.has_rest().is_ok_and(|has_rest| has_rest)) {
             return;
@@ -93,7 +93,7 @@ impl Syslog {
         }
     }
 
-    /// Sends what waits, until `deadline` at most.
+    /// Sends the backlog, waiting until `deadline` at most.
     pub(super) fn flush(&mut self, deadline: Instant) {
         loop {
             self.drain();
@@ -103,7 +103,7 @@ impl Syslog {
             if is_done || left.is_zero() {
                 return;
             }
-            // FreeBSD may call a full socket writable: then this is a busy loop, but a short one at the end of the process.
+            // FreeBSD may report a full socket as writable. This is then a busy loop, but a short one at process exit.
             let limit = Timespec::try_from(left).ok();
             if poll(&mut [PollFd::new(&*socket, PollFlags::OUT)], limit.as_ref()).is_err() {
                 return;
@@ -111,7 +111,8 @@ impl Syslog {
         }
     }
 
-    /// Whether syslogd has taken it. One new connection is tried when the old one is dead: syslogd was started again.
+    /// Returns whether syslogd has accepted the message. Reconnects once if the connection is dead, as after a restart
+    /// of syslogd.
     fn send(&mut self, message: &str) -> bool {
         match self.socket.as_mut().map(|socket| socket.send(message)) {
             Some(Ok(())) => return true,
@@ -137,7 +138,7 @@ impl Syslog {
     }
 }
 
-/// Linux says WOULDBLOCK, FreeBSD NOBUFS.
+/// Whether the socket is full: `WOULDBLOCK` on Linux, `NOBUFS` on FreeBSD.
 fn is_full(error: &io::Error) -> bool {
     error.kind() == io::ErrorKind::WouldBlock || error.raw_os_error() == Some(Errno::NOBUFS.raw_os_error())
 }

@@ -1,5 +1,5 @@
-//! The socket of the system's log, of either kind: most syslogds take datagrams, some (syslog-ng with `unix-stream`) a stream, in which a NUL
-//! ends each message. Sends without ever waiting; decides nothing.
+//! The non-blocking syslog socket. Most syslogds accept datagrams, but some (syslog-ng with `unix-stream`) use a stream
+//! in which a NUL ends each message.
 
 use std::io::{self, Write as _};
 use std::os::fd::{AsFd, BorrowedFd};
@@ -12,15 +12,15 @@ use rustix::net::{AddressFamily, SocketAddrUnix, SocketFlags, SocketType, connec
 /// A connection to syslogd. Close-on-exec: no hook inherits it.
 pub(super) enum Socket {
     Datagrams(UnixDatagram),
-    /// With the rest of a message that was taken in part.
+    /// A stream, with the unsent rest of a partly written message.
     Stream(UnixStream, Vec<u8>),
 }
 
 impl Socket {
-    /// Connects in the way that the other side understands.
+    /// Connects with the socket type that the other side uses.
     ///
     /// # Errors
-    /// Nobody listens there, or we may not speak to it.
+    /// Fails if nothing listens there, or permission is denied.
     pub(super) fn connect(path: &Path) -> io::Result<Self> {
         let datagrams = UnixDatagram::unbound()?;
         datagrams.set_nonblocking(true)?;
@@ -36,10 +36,10 @@ impl Socket {
         }
     }
 
-    /// Sends a message, or takes charge of the rest of it.
+    /// Sends a message. On a stream, an unsent rest is kept for later.
     ///
     /// # Errors
-    /// There is no room now, or the other side is gone: the message was not taken.
+    /// Fails if the socket is full or the other side is gone. The message was then not accepted.
     pub(super) fn send(&mut self, message: &str) -> io::Result<()> {
         if self.has_rest()? {
             return Err(io::ErrorKind::WouldBlock.into());
@@ -54,10 +54,10 @@ impl Socket {
         }
     }
 
-    /// Sends what is left of the last message, as far as there is room; whether there is more of it.
+    /// Sends as much as possible of the last message's rest. Returns whether some of it remains.
     ///
     /// # Errors
-    /// The other side is gone.
+    /// Fails if the other side is gone.
     pub(super) fn has_rest(&mut self) -> io::Result<bool> {
         let Self::Stream(stream, rest) = self else { return Ok(false) };
         while !rest.is_empty() {

@@ -1,4 +1,4 @@
-//! Who gets in, and how far: strangers, and the limits on those who are known.
+//! Tests of admission: unknown addresses are refused, and known ones are limited.
 
 use std::io::Write;
 use std::net::TcpStream;
@@ -13,7 +13,7 @@ use crate::support::peer::{self, RUN, STOPPED, Session, Value, Wire, decode, enc
 use crate::support::plan::Plan;
 use crate::support::time::{PATIENCE, now_ns, pause, seconds, stays, wait_for, wait_some_within};
 
-/// Nodes a and b, connected; w and v are known and silent.
+/// A lab in which a and b are connected. w and v are configured but not running.
 fn connected_pair() -> Lab {
     let lab = Plan::new(&["a", "b", "w", "v"]).loopback();
     for node in ["a", "b"] {
@@ -28,14 +28,14 @@ fn connected_pair() -> Lab {
     lab
 }
 
-/// Many who knock, one after the other, and say nothing.
+/// Opens `count` silent connections to a, cycling through the addresses with these last octets.
 fn crowd(lab: &Lab, lasts: impl IntoIterator<Item = u8>, count: usize) -> Vec<(usize, TcpStream)> {
     let to = lab.listens("a");
     let addresses: Vec<_> = lasts.into_iter().map(|last| address(lab, last)).collect();
     (0..count).zip(addresses.iter().cycle()).map(|(number, from)| (number, knock(*from, to))).collect()
 }
 
-/// The numbers of those in a crowd who are sent away at once.
+/// The numbers of the connections that the daemon closes at once.
 fn sent_away(crowd: &[(usize, TcpStream)]) -> Vec<usize> {
     if let Some((_, newest)) = crowd.last() {
         closes_within(newest, AT_ONCE);
@@ -53,7 +53,7 @@ fn a_stranger_is_closed_before_a_byte_is_read() {
     let lab = connected_pair();
     let before = history(&lab);
     for _ in 0..3 {
-        // Whoever waits for a byte to read would still be waiting.
+        // A daemon that waited for data would not have closed the connection yet.
         assert!(closes_within(&knock(lab.ip("x"), lab.listens("a")), AT_ONCE), "a stranger who says nothing");
     }
     let answers = peer::ask(lab.ip("x"), lab.listens("a"), &encode(&poll_of("res")));
@@ -101,7 +101,7 @@ fn of_too_many_connections_of_one_address_the_newest_lose_and_nobody_else_does()
     let why = format!("refused {}: more than {PER_ADDRESS} connections of it", lab.ip("w"));
     wait_line(&lab, "a", &why);
     assert!(peer::poll(lab.ip("v"), lab.listens("a"), "res", None).is_some(), "another address");
-    // They have had their time, and are not missed.
+    // The remaining connections are closed when their timeout expires.
     assert!(crowd.iter().all(|(_, stream)| closes_within(stream, TALK_TIME * 3)));
     assert!(peer::poll(lab.ip("w"), lab.listens("a"), "res", None).is_some(), "there is room again");
     assert_eq!((lab.res("a").role.as_str(), lab.res("b").role.as_str()), ("primary", "secondary"));
@@ -142,7 +142,7 @@ fn a_first_message_has_five_seconds_however_slowly_it_comes() {
     }
     assert!(closes_within(&silent, AT_ONCE), "the silent one");
     let lasted = seconds(slow_ended.expect("the slow one is sent away"));
-    // Not before its time; how long after it a busy machine gets there is no matter.
+    // Check only the lower bound, because a busy machine may close the connection later.
     assert!(lasted >= 4.0, "a byte a second was heard for {lasted:.1} s");
     wait_line(&lab, "a", &format!("refused {w}: no whole message for {TALK_TIME:?}"));
     assert_undisturbed(&lab, &before);
@@ -170,7 +170,7 @@ fn unfinished_handshakes_harm_neither_the_session_nor_other_remotes() {
     assert!(others.iter().all(|answer| get(&decode(answer), "token").is_some()));
     assert!(get(&decode(newest), "errmsg").is_some(), "the ninth is sent away");
     assert!(session.heartbeat(RUN).is_some(), "the session of the same address goes on");
-    // Half a handshake lasts as long as `timeout`.
+    // An unfinished handshake is closed after `timeout`.
     let start = now_ns();
     for wire in unfinished.iter_mut().take(8) {
         assert_eq!(wire.receive(), None);
@@ -192,7 +192,7 @@ fn a_flood_of_the_same_refusal_is_a_line_a_minute_with_a_count() {
         wire.send(b"GET / HTTP/1.0\r\n\r\n");
         assert_eq!(wire.receive(), None);
     }
-    // Nothing else happens, not even a heartbeat: the count of the last ones waits for nobody.
+    // The final count must be logged even though nothing else happens, not even a heartbeat.
     let told = || -> (usize, usize) {
         let lines = lines(&lab, "a", &format!("refused {w}: "));
         let more = |line: &String| line.split_once("(and ")?.1.split(' ').next()?.parse::<usize>().ok();

@@ -1,4 +1,5 @@
-//! Who may give orders: over the network hardly anybody, and on the control socket its owner, also while a worker is stuck.
+//! Tests of who may send commands: over the network only a client with the key, and on the control socket only its
+//! owner. Commands also work while a worker is stuck.
 
 use std::fs;
 use std::mem::MaybeUninit;
@@ -19,7 +20,7 @@ use crate::support::plan::Plan;
 use crate::support::process;
 use crate::support::time::{now_ns, seconds, wait_for};
 
-/// sysexits: another daemon has it; a file cannot be had.
+/// Exit codes from sysexits: another daemon holds the socket; a file is unavailable.
 const TEMPORARY: i32 = 75;
 const UNAVAILABLE: i32 = 69;
 
@@ -51,7 +52,7 @@ fn a_role_is_set_over_the_network_by_signature_alone_and_the_refusal_names_the_p
     assert!(peer::set_role(w, a, PRIMARY, Some(&right)).is_some_and(|answer| get(&decode(&answer), "role0").is_some()));
 }
 
-/// What has happened to a file in a directory, since the watch began.
+/// The inotify events for a file since the watch began.
 fn seen(watch: &impl std::os::fd::AsFd, name: &str) -> Vec<ReadFlags> {
     let mut space = [MaybeUninit::uninit(); 4096];
     let mut events = inotify::Reader::new(watch, &mut space);
@@ -74,7 +75,7 @@ fn the_control_socket_is_for_its_owner_alone_from_the_moment_it_is_there() {
     let watch = inotify::init(inotify::CreateFlags::NONBLOCK | inotify::CreateFlags::CLOEXEC).unwrap();
     inotify::add_watch(&watch, lab.node_dir("a"), WatchFlags::CREATE | WatchFlags::ATTRIB | WatchFlags::MOVED_TO)
         .unwrap();
-    // The most generous of administrators.
+    // Start the daemon with the most permissive umask.
     let daemon = lab.daemon_command("a", &["-F"]);
     let mut command = Command::new("sh");
     command.args(["-c", "umask 0; exec \"$@\"", "sh"]).arg(daemon.get_program()).args(daemon.get_args());
@@ -89,7 +90,7 @@ fn the_control_socket_is_for_its_owner_alone_from_the_moment_it_is_there() {
     assert!(!lab.control_socket("a").exists());
 }
 
-/// A daemon of node a that is expected to end at once.
+/// Runs a daemon for node a that is expected to exit at once.
 fn fails(lab: &Lab) -> Output {
     let start = now_ns();
     let own = |name: &str| lab.dir().join(name).display().to_string();
@@ -143,7 +144,7 @@ fn the_control_socket_is_taken_over_from_a_dead_owner_alone() {
 
 #[test]
 fn while_a_worker_is_stuck_status_says_what_is_known_and_that_it_is_stuck() {
-    // A primary that is frozen for longer than its silence may last stops its resource when it wakes.
+    // Use a high count, because a primary frozen for longer than its silence limit stops its resource when it wakes.
     let lab = Plan::new(&["a", "b", "w"]).set("complaint_count", "600").loopback();
     lab.run_standard();
     let worker = lab.worker("a", "hastmon: res (primary)").unwrap();

@@ -1,4 +1,5 @@
-//! Nodes that call from an address that the file does not have, and strangers who would like to be taken for them.
+//! Tests of nodes that connect from an address that is not in the configuration, and of unknown clients that try to
+//! pass as such nodes.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddrV4, TcpListener, TcpStream};
@@ -24,11 +25,12 @@ use crate::support::time::{PATIENCE, stays, wait_for};
 const NODES: [&str; 3] = ["a", "b", "w"];
 const SECRET: &str = "secret \"of the laboratory alone\"\n";
 const STRANGER: &str = "it is in no friends and no remote";
-/// Longer than a lease here, and than a second attempt is waited for.
+/// Longer than the lease in these tests, and than the wait for a second connection attempt.
 const LONG_ENOUGH: Duration = Duration::from_secs(6);
-/// Strangers whose first message is waited for at once.
+/// The maximum number of unauthenticated connections that may wait for their first message.
 const MAX_WAITING: usize = 64;
-/// The networks in which nodes are called, and that in which they listen, behind their gateways.
+/// Address offsets of the two networks in which the gateways accept connections, and of the network in which the nodes
+/// listen.
 const FIRST: u8 = 0;
 const SECOND: u8 = 20;
 const INSIDE: u8 = 40;
@@ -37,7 +39,7 @@ fn place(lab: &Lab, node: &str, network: u8) -> SocketAddrV4 {
     SocketAddrV4::new(address(lab, lab.ip(node).octets()[3] + network), PORT)
 }
 
-/// Nodes that are called in these networks, and listen in another one.
+/// A configuration in which the nodes are reached in these networks but listen in another one.
 fn config(lab: &Lab, networks: &[u8], resources: &[String]) -> String {
     let mut text = format!("{SECRET}heartbeat_interval 500ms\ntimeout 3\nlease 5\nstop_timeout 3\nfailback on\n");
     for node in NODES {
@@ -55,7 +57,7 @@ fn one_resource(lab: &Lab, networks: &[u8]) -> String {
     config(lab, networks, &["res".to_owned()])
 }
 
-/// Every call in this network comes from the address of x.
+/// Starts a gateway for each node in this network. All forwarded connections come from the address of x.
 fn gateways(lab: &Lab, network: u8) -> [Gateway; 3] {
     NODES.map(|node| Gateway::new(place(lab, node, network), lab.ip("x"), place(lab, node, INSIDE)))
 }
@@ -68,7 +70,7 @@ fn wait_well(lab: &Lab) {
     });
 }
 
-/// All nodes are behind one gateway, and it runs on a.
+/// A lab in which all nodes are behind NAT gateways and the resource runs on a.
 fn translated() -> (Lab, [Gateway; 3]) {
     let lab = Plan::new(&NODES).lease().loopback();
     let gateways = gateways(&lab, FIRST);
@@ -186,7 +188,7 @@ fn hello_of_b(resource: &str) -> Hello {
     }
 }
 
-/// What a worker of b says at its second attempt.
+/// The hello that node b sends at its second connection attempt, with a tag.
 fn tagged_hello(lab: &Lab, resource: &str) -> Vec<u8> {
     let hello = tag::with_called(hello_of_b(resource).encode(), &[lab.listens("b").to_string().parse().unwrap()]);
     let prologue = [b"hastmon protocol 1".as_slice(), &hello.encode()].concat();
@@ -202,7 +204,7 @@ fn the_workers_of_more_resources_than_strangers_have_places_are_all_answered_at_
     let names: Vec<String> = (0..3 * MAX_WAITING).map(|number| format!("r{number}")).collect();
     let lab = Plan::new(&NODES).lease().resources(names.clone()).in_resource(SECRET).loopback();
     lab.start("a");
-    // They are accepted in a row.
+    // Suspend the daemon, so that it accepts all connections in one burst.
     process::freeze(lab.pid("a"));
     let call = |name: &String| {
         let mut stream = knock(lab.ip("x"), lab.listens("a"));
@@ -215,7 +217,7 @@ fn the_workers_of_more_resources_than_strangers_have_places_are_all_answered_at_
     assert!(calls.iter().all(|call| message(call).unwrap().1.u8s(tag::NOISE).is_some()));
 }
 
-/// Whether the connection is closed without a byte of an answer.
+/// Sends `said` and returns whether the connection is closed without any reply.
 fn is_closed_without_a_word(mut stream: TcpStream, said: &[u8]) -> bool {
     stream.set_read_timeout(Some(PATIENCE)).unwrap();
     let _ = stream.write_all(said);
@@ -235,7 +237,7 @@ fn without_a_tag_that_is_right_and_new_a_stranger_gets_nothing_and_changes_nothi
     let attempts = [tagged.clone(), untagged, wrong, tagged[..40].to_vec(), large, encode(&poll_of("res")), Vec::new()];
     for (last, said) in (100..).zip(attempts) {
         let from = address(&lab, last);
-        // More often than a node may be connected.
+        // Open more connections than one node is allowed.
         let callers: Vec<TcpStream> = (0..5).map(|_| knock(from, place(&lab, "a", INSIDE))).collect();
         assert!(callers.into_iter().all(|caller| is_closed_without_a_word(caller, &said)), "{said:?}");
         let told = format!("refused {from}: {STRANGER}; expected are {}, {}", lab.ip("b"), lab.ip("w"));
@@ -281,7 +283,7 @@ fn a_crowd_of_strangers_has_few_places_and_keeps_nobody_out() {
     let mut crowd: Vec<TcpStream> = Vec::new();
     let mut throng = || {
         crowd = (100..150).cycle().take(OF_ALL + 20).map(|last| knock(address(&lab, last), to)).collect();
-        // Behind them in the line: when it is answered, all of them have been accepted.
+        // This connection is queued behind the others, so its reply proves that all of them were accepted.
         let mut known = knock(friend, to);
         known.write_all(&framed(&List::new())).unwrap();
         assert!(message(&known).is_ok(), "a known address is answered");
@@ -291,7 +293,7 @@ fn a_crowd_of_strangers_has_few_places_and_keeps_nobody_out() {
     };
     throng();
     lab.start("a");
-    // Without b it takes the vote of w.
+    // Without b, a needs the vote of w.
     wait_for("it runs on a", || {
         throng();
         lab.running("a") == 1
@@ -314,7 +316,7 @@ fn nodes_without_a_common_protocol_say_so_on_both_sides() {
     assert!(why.starts_with("b (hastmon 9.0) speaks protocol 2 to 3, a (hastmon ") && why.ends_with("1 to 1"), "{why}");
     wait_line(&lab, "a", why);
 
-    // A caller that is answered like that.
+    // Now give the same refusal to a node that connects.
     let listener = TcpListener::bind(lab.listens("b")).unwrap();
     listener.set_nonblocking(true).unwrap();
     lab.start("w");

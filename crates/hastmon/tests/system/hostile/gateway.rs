@@ -1,4 +1,5 @@
-//! A translator of addresses on loopback: what is sent to one address it passes on to another, from its own. It notes how each connection begins.
+//! A NAT gateway on loopback. It forwards connections from one address to another, using its own source address, and
+//! records the first message of each.
 
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, Shutdown, SocketAddrV4, TcpListener, TcpStream};
@@ -11,7 +12,7 @@ use hastmon_core::wire::nv::List;
 
 use super::try_knock;
 
-/// A first message, as it was sent.
+/// The first message of a connection, as it was sent.
 #[derive(Clone, Debug)]
 pub(super) struct First {
     pub(super) bytes: Vec<u8>,
@@ -23,11 +24,11 @@ pub(super) struct First {
 struct Shared {
     is_off: AtomicBool,
     firsts: Mutex<Vec<First>>,
-    /// Both ends of what was answered.
+    /// Both ends of each connection that got a reply.
     streams: Mutex<Vec<TcpStream>>,
 }
 
-/// It ends with this, and its connections with it.
+/// A running gateway. Dropping it closes the listener and all connections.
 pub(super) struct Gateway {
     outside: SocketAddrV4,
     shared: Arc<Shared>,
@@ -54,13 +55,13 @@ impl Gateway {
 impl Drop for Gateway {
     fn drop(&mut self) {
         self.shared.is_off.store(true, Ordering::SeqCst);
-        // Its thread waits for a caller.
+        // Wake the thread, which is blocked in accept.
         let _ = TcpStream::connect(self.outside);
         self.shared.streams.lock().unwrap().iter().for_each(|stream| _ = stream.shutdown(Shutdown::Both));
     }
 }
 
-/// A whole message with its frame, and what it says.
+/// Reads one message and returns both its framed bytes and its decoded content.
 pub(super) fn message(mut stream: &TcpStream) -> std::io::Result<(Vec<u8>, List)> {
     let mut bytes = vec![0; HEADER_SIZE];
     stream.read_exact(&mut bytes)?;

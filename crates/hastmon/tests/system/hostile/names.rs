@@ -1,5 +1,5 @@
-//! Names in the configuration: looked up off the loop, again and again, and told once when there is nothing to be found.
-//! They need root, and fail without it unless HASTMON_SKIP_NETNS=1 says that they are to be left out.
+//! Tests of host names in the configuration. Names are resolved repeatedly outside the main loop, and a failure is
+//! logged once. These tests need root, and fail without it unless HASTMON_SKIP_NETNS=1 skips them.
 
 use std::net::UdpSocket;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use crate::support::peer;
 use crate::support::plan::Plan;
 use crate::support::time::{now_ns, seconds, stays, wait_for};
 
-/// The standard laboratory, with a name besides in the `friends` of node a.
+/// The standard lab, with an additional name in the `friends` of node a.
 fn lab_with_friend(name: &str) -> Option<Lab> {
     let lab = Plan::new(&["a", "b", "w"]).own_names()?.loopback();
     let friends = format!("friends {}", lab.address("w"));
@@ -23,7 +23,7 @@ fn is_known(lab: &Lab, node: &str) -> bool {
     peer::poll(lab.ip(node), lab.listens("a"), "res", None).is_some()
 }
 
-/// A name service that takes questions and never answers.
+/// A DNS server that receives queries and never replies.
 pub(crate) struct Hanging(UdpSocket);
 
 impl Hanging {
@@ -33,7 +33,7 @@ impl Hanging {
         Self(socket)
     }
 
-    /// From now on it is the only one.
+    /// Makes this server the lab's only source of names.
     pub(crate) fn serve(&self, lab: &Lab) {
         lab.write_names("", &format!("nameserver {}\noptions timeout:30 attempts:1\n", lab.ip("x")));
     }
@@ -49,7 +49,7 @@ fn a_name_that_is_unknown_is_told_once_and_known_as_soon_as_it_stands_for_someth
     lab.run_standard();
     let before = history(&lab);
     wait_line(&lab, "a", "cannot find the address of watcher.test");
-    // It is looked up every 5 s.
+    // The name is resolved every 5 s.
     stays(Duration::from_secs(6), "it is told once and not known", || {
         lines(&lab, "a", "cannot find the address of watcher.test").len() == 1 && !is_known(&lab, "v")
     });
@@ -61,7 +61,7 @@ fn a_name_that_is_unknown_is_told_once_and_known_as_soon_as_it_stands_for_someth
     lab.write_names(&format!("{} watcher.test\n", lab.ip("d")), "");
     wait_for("the name has moved", || is_known(&lab, "d") && !is_known(&lab, "v"));
 
-    // Better what was known than nothing. Who reads the configuration again wants to know it now.
+    // The last known address is kept when resolution fails. A reload resolves the name at once.
     lab.write_names("", "");
     assert_eq!(lab.ctl("a", &["reload"]).code, 0);
     wait_for("it is told that the name is lost", || lines(&lab, "a", "going on with what it was").len() == 1);
@@ -89,12 +89,12 @@ fn a_name_service_that_hangs_holds_up_nothing() {
         role == "primary" && is_known(&lab, "w")
     });
     assert!(worst < 5_000_000_000, "status took {:.1} s", seconds(worst));
-    // Reading the configuration does not wait for the name service, either.
+    // A reload does not wait for the DNS server either.
     let start = now_ns();
     let reloaded = lab.ctl("a", &["reload"]);
     assert_eq!(reloaded.code, 0, "{}", reloaded.stderr);
     assert!(now_ns() - start < 5_000_000_000);
-    // Nor does the end.
+    // Shutdown does not wait for the DNS server either.
     let start = now_ns();
     assert_undisturbed(&lab, &before);
     assert_eq!(lab.stop("a"), 0);

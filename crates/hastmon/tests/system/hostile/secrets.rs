@@ -1,5 +1,5 @@
-//! A secret is where it is used and nowhere else: not in the log, not in what the daemon shows, not in any list of processes, and in its
-//! memory once.
+//! Tests that a secret does not leak. It must not appear in the log, in any output or in the process list, and the
+//! daemon's memory must hold only one copy.
 
 use std::fs;
 use std::io::{Read, Seek, SeekFrom};
@@ -13,7 +13,7 @@ use crate::support::plan::Plan;
 use crate::support::process;
 use crate::support::time::{stays, wait_for};
 
-/// Long, and found nowhere by chance.
+/// Long enough not to occur anywhere by chance.
 const SECRET: &str = "Xq7-hunter2-Zm4wPb9sKd";
 const NEW_SECRET: &str = "Vt3-another1-Rc8nQy5uLf";
 
@@ -21,7 +21,7 @@ fn key_line(secret: &str) -> String {
     format!("key {{ algorithm SHA256 secret \"{secret}\" }}")
 }
 
-/// How often some bytes stand in the memory of a process that it can write to; 0 when it is gone.
+/// How often a string occurs in the writable memory of a process; 0 if the process is gone.
 fn copies(pid: i32, needle: &str) -> usize {
     let Ok(mut memory) = fs::File::open(format!("/proc/{pid}/mem")) else { return 0 };
     let maps = fs::read_to_string(format!("/proc/{pid}/maps")).unwrap_or_default();
@@ -67,7 +67,7 @@ fn a_secret_is_in_the_memory_of_the_daemon_once_and_when_it_is_replaced_nowhere(
     assert_eq!((lab.count("a", "start res"), lab.res("a").remotes[0].1.as_deref()), (1, Some("connected")));
 }
 
-/// What can be wrong with a key, with a secret in every place that it may have got into.
+/// Malformed key settings, with the secret in every position that it could end up in.
 const FAULTY: [&str; 20] = [
     "key { algorithm SHA256 secret \"SECRET\"",
     "key { algorithm SHA255 secret \"SECRET\" }",
@@ -91,7 +91,7 @@ const FAULTY: [&str; 20] = [
     "key { algorithm SHA256 secret SECRET } key { algorithm SHA255 secret SECRET }",
 ];
 
-/// Everything that a laboratory's processes have said so far, and what any user can see of them.
+/// All output of the lab's processes so far, and the information about them in `/proc`.
 fn shown(lab: &Lab) -> Vec<(String, Vec<u8>)> {
     let mut all = Vec::new();
     for node in lab.nodes() {
@@ -111,7 +111,7 @@ fn shown(lab: &Lab) -> Vec<(String, Vec<u8>)> {
 #[track_caller]
 fn assert_hidden(what: &str, bytes: &[u8]) {
     for secret in [SECRET, NEW_SECRET] {
-        // A part of it would be as bad.
+        // Search for a part of the secret, because a partial leak is just as bad.
         let is_there = bytes.windows(8).any(|window| window == &secret.as_bytes()[4..12]);
         assert!(!is_there, "{what} shows the secret: {}", String::from_utf8_lossy(bytes));
     }
@@ -158,7 +158,7 @@ fn a_secret_is_in_no_log_and_in_nothing_that_is_shown_whatever_is_wrong() {
             assert_hidden(faulty, &[output.stdout, output.stderr].concat().into_bytes());
         }
     }
-    // Another secret than the peers have: signatures fail on both sides.
+    // Give b a different secret than its peers, so that signatures fail on both sides.
     lab.write_config(&sound.replace(SECRET, NEW_SECRET));
     let control = lab.control_socket("b").display().to_string();
     assert_eq!(lab.ctl("b", &["reload", "--control", &control]).code, 0);

@@ -1,7 +1,9 @@
-//! Peers that are silent, slow, deaf or rude, many at once, and what they cost: no late heartbeat, no failover, no lost session.
+//! Tests with many peers at once that are silent, slow, never read, or reset their connections. They must cause no late
+//! heartbeat, no failover and no lost session.
 //!
-//! How late heartbeats are is measured by a peer of its own, and printed. On a machine that has more to do only bounds that are wide are
-//! asserted; for figures: `HASTMON_SIEGE_SECONDS=60 cargo test -p hastmon --test system slow:: -- --nocapture --test-threads=1`
+//! A separate fake peer measures how late the heartbeats are, and the result is printed. Only wide bounds are asserted,
+//! because the machine may be busy. For measurements: `HASTMON_SIEGE_SECONDS=60 cargo test -p hastmon --test system
+//! slow:: -- --nocapture --test-threads=1`
 
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, SocketAddrV4, TcpStream};
@@ -20,18 +22,18 @@ use crate::support::plan::Plan;
 use crate::support::process;
 use crate::support::time::{now_ns, pause, seconds, wait_for};
 
-/// How long a siege lasts, in seconds, unless this says otherwise.
+/// The environment variable that overrides the duration of a flood, in seconds.
 const SECONDS: &str = "HASTMON_SIEGE_SECONDS";
 const STANDARD_SECONDS: u64 = 8;
 
-/// Connections to each daemon, together from a stranger and from two addresses that are known.
+/// The total number of connections to each daemon, from one unknown and two known addresses.
 const CONNECTIONS: usize = 200;
-/// How often each of them does something.
+/// How often each connection acts.
 const STEP: Duration = Duration::from_millis(100);
 
 const HEARTBEAT: Duration = Duration::from_secs(2);
 
-/// What one of many connections does at each step. One that returns `None` is over, and followed by another.
+/// The action of one connection at each step. If it returns `None`, the connection is replaced by a new one.
 type Manner = fn(TcpStream, usize) -> Option<TcpStream>;
 
 fn is_open(stream: &mut TcpStream) -> bool {
@@ -43,7 +45,7 @@ fn silent(mut stream: TcpStream, _: usize) -> Option<TcpStream> {
 }
 
 fn a_byte_a_second(mut stream: TcpStream, step: usize) -> Option<TcpStream> {
-    // The header of a message of 64 KiB, and the rest of it.
+    // The bytes form the header of a 64 KiB message, followed by its body.
     let sent = !step.is_multiple_of(10) || stream.write_all(&[u8::from(step == 30)]).is_ok();
     (sent && is_open(&mut stream)).then_some(stream)
 }
@@ -65,7 +67,7 @@ fn resetting(mut stream: TcpStream, step: usize) -> Option<TcpStream> {
     None
 }
 
-/// Many connections that are kept up until this is dropped.
+/// Many connections that are kept open until this value is dropped.
 struct Siege {
     over: Arc<AtomicBool>,
     made: Arc<AtomicUsize>,
@@ -77,7 +79,7 @@ impl Siege {
         let (over, made) = (Arc::<AtomicBool>::default(), Arc::<AtomicUsize>::default());
         let mut threads = Vec::new();
         for (to, known) in [("a", ["b", "w"]), ("b", ["a", "w"]), ("w", ["a", "b"])] {
-            // Of these, w knows the remotes alone.
+            // Of these addresses, w knows only its remotes.
             for from in [lab.ip("x"), lab.ip(known[0]), lab.ip(known[1])] {
                 let (over, made, to) = (Arc::clone(&over), Arc::clone(&made), lab.listens(to));
                 threads.push(std::thread::spawn(move || besiege(from, to, manner, &over, &made)));
@@ -113,7 +115,8 @@ fn besiege(from: Ipv4Addr, to: SocketAddrV4, manner: Manner, over: &AtomicBool, 
     }
 }
 
-/// a is primary, b secondary, w watches; c is a secondary that is not ours and notes when it hears of a.
+/// A cluster with primary a, secondary b and witness w. c is a fake legacy secondary that records when it receives from
+/// a.
 fn watched_cluster() -> (Lab, Original) {
     let plan = Plan::new(&["a", "b", "w", "c"]).set("heartbeat_interval", "2").set("timeout", "5");
     let lab = plan.loopback();
@@ -134,7 +137,7 @@ fn watched_cluster() -> (Lab, Original) {
     (lab, c)
 }
 
-/// The greatest distance between two moments that follow each other, beyond a heartbeat.
+/// By how many seconds the longest gap between consecutive times exceeds the heartbeat interval.
 fn latest(times: &[u64]) -> f64 {
     let distances = times.windows(2).map(|two| two[1] - two[0]);
     seconds(distances.max().unwrap_or(0)) - HEARTBEAT.as_secs_f64()
@@ -159,7 +162,7 @@ fn withstands(what: &str, manner: Manner) {
     let made = siege.made.load(Ordering::Relaxed);
     drop(siege);
     let end = now_ns();
-    // One more, so that a heartbeat that is late at the end counts, too.
+    // Wait for one more heartbeat, so that a late one at the end is counted too.
     let heard = |from: u64| c.those(Received::is_heartbeat).into_iter().map(|m| m.at_ns).filter(move |at| *at >= from);
     wait_for("a heartbeat after the siege", || heard(end).next().is_some());
     let heartbeats: Vec<u64> = heard(start - 2_500_000_000).collect();
@@ -212,7 +215,7 @@ fn a_frozen_secondary_is_noticed_by_time_while_its_kernel_is_kind() {
     for pid in lab.tree("b") {
         process::signal(pid, Signal::STOP);
     }
-    // It still takes connections, and keeps them.
+    // The kernel of the frozen node still accepts connections and keeps them open.
     let kept = knock(lab.ip("a"), lab.listens("b"));
     wait_line(&lab, "a", &format!("connection to {} lost: no answer for 2s", lab.address("b")));
     assert!(seconds(now_ns() - start) < 10.0, "after {:.1} s", seconds(now_ns() - start));

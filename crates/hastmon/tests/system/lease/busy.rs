@@ -1,7 +1,8 @@
-//! A busy machine must not look like a dead one: nodes with short heartbeats while every core and the disk are kept busy (stress-ng).
+//! Tests that a busy machine is not mistaken for a dead one. The nodes use short heartbeats while stress-ng loads every
+//! core and the disk.
 //!
-//! `HASTMON_BUSY_SECONDS=600 cargo test -p hastmon --test system lease::busy -- --ignored --nocapture --test-threads 1`, as root, prints
-//! what happened. HASTMON_TEST_PROGRAMS=DIR takes programs of a release build.
+//! Run as root to print the results: `HASTMON_BUSY_SECONDS=600 cargo test -p hastmon --test system lease::busy --
+//! --ignored --nocapture --test-threads 1`. Set HASTMON_TEST_PROGRAMS=DIR to test a release build.
 
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
@@ -13,11 +14,11 @@ use crate::support::plan::Plan;
 use crate::support::process;
 use crate::support::time::{now_ns, pause, seconds};
 
-/// How long the machine is kept busy, and the default of that.
+/// The environment variable for the duration of the load, and its default in seconds.
 const SECONDS: &str = "HASTMON_BUSY_SECONDS";
 const DEFAULT: u64 = 60;
 
-/// Keeps every core busy with its like, and the disk of the votes.
+/// A stress-ng process that loads every core and the disk that holds the vote records.
 struct Stress(Child);
 
 impl Stress {
@@ -36,13 +37,13 @@ impl Drop for Stress {
     }
 }
 
-/// The worst lateness that a node's `status` knows of, in ms.
+/// The worst lateness reported by a node's `status`, in ms.
 fn lateness_ms(lab: &Lab, node: &str) -> u64 {
     let line = lab.res(node).says("lateness").to_owned();
     line.split(' ').next().and_then(|word| word.parse().ok()).unwrap_or(0)
 }
 
-/// How often what runs has stopped or moved.
+/// Runs a cluster under load and returns how often the resource was stopped or started.
 fn false_failovers(realtime: &str) -> usize {
     let span = std::env::var(SECONDS).map_or(DEFAULT, |text| text.parse().expect("a number of seconds"));
     let plan = Plan::new(&["a", "b", "w"]).lease().set("heartbeat_interval", "100ms").set("timeout", "300ms");

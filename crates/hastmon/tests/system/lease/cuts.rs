@@ -1,10 +1,12 @@
-//! Cut links: every subset of the one-way links of three nodes, and of five nodes every single one, every division, and many more. The same
-//! hosts go through many cuts; after each the network heals, and the next cut finds the primary wherever it is by then.
+//! Tests of network partitions. For three nodes they cover every subset of the one-way links. For five nodes they cover
+//! every single link, every division into two groups, and more. The same hosts go through many cuts. The network heals
+//! after each, and the next cut starts with the primary wherever it is then.
 //!
-//! All the time nothing may run twice. What each cut comes to besides follows from who reaches whom: a connection needs both ways.
+//! The resource must never run twice. The other expected results follow from which nodes reach each other; a connection
+//! needs both directions.
 //!
-//! Always run: every second or third of the cuts of three nodes and of the main ones of five, others each time. `HASTMON_ALL_CUTS=1` has both
-//! lists in full (4 minutes), the ignored test every set of pairs of five nodes.
+//! By default, each run takes a different sample of every second or third cut. `HASTMON_ALL_CUTS=1` runs both lists in
+//! full (4 minutes). The ignored test runs every set of pairs of five nodes.
 
 use std::collections::BTreeSet;
 
@@ -16,10 +18,10 @@ use crate::support::time::{pause, wait_for};
 
 const ALL: &str = "HASTMON_ALL_CUTS";
 
-/// (lease 2 s + stop_timeout 2 s) x 1.01, and the time of an election.
+/// (lease 2 s + stop_timeout 2 s) x 1.01, plus the time for an election.
 const HOLD: std::time::Duration = std::time::Duration::from_millis(4_600);
 
-/// What one node sends to another is lost.
+/// One direction of a link: (sender, receiver).
 type OneWay = (&'static str, &'static str);
 type Cut = BTreeSet<OneWay>;
 
@@ -36,17 +38,17 @@ fn links(nodes: &[&'static str]) -> Vec<OneWay> {
     pairs.filter(|(from, to)| from != to).collect()
 }
 
-/// Those links whose bits are set.
+/// The links whose bits are set in `bits`.
 fn chosen(links: &[OneWay], bits: usize) -> Cut {
     links.iter().enumerate().filter(|(at, _)| bits >> at & 1 == 1).map(|(_, link)| *link).collect()
 }
 
-/// Whether two nodes can talk.
+/// Whether two nodes reach each other in both directions.
 fn talk(cut: &Cut, one: &str, other: &str) -> bool {
     !cut.iter().any(|(from, to)| (*from, *to) == (one, other) || (*from, *to) == (other, one))
 }
 
-/// How many votes a node reaches, its own among them.
+/// The number of voters that a node reaches, including itself.
 fn reach(nodes: &[&str], cut: &Cut, node: &str) -> usize {
     nodes.iter().filter(|other| **other == node || talk(cut, node, other)).count()
 }
@@ -55,14 +57,14 @@ fn running(lab: &Lab) -> Vec<String> {
     lab.nodes().filter(|node| lab.running(node) > 0).map(str::to_owned).collect()
 }
 
-/// One cut, from its beginning to the end of all that follows from it.
+/// Applies one cut, checks the result, heals the network and waits for recovery.
 fn go_through(lab: &Lab, nodes: &[&str], cut: &Cut) {
     let majority = nodes.len() / 2 + 1;
     let primary = running(lab).first().cloned().expect("it runs");
     lab.hosts().cut_all(cut.iter().copied());
     pause(HOLD);
     let keeps = reach(nodes, cut, &primary) >= majority;
-    // A secondary needs votes, and somebody who tells it that there is no primary.
+    // A secondary needs a quorum, and a witness that reports the missing primary.
     let could_take_over = |node: &&&str| {
         let told = ["w", "v"].iter().any(|watchdog| nodes.contains(watchdog) && talk(cut, node, watchdog));
         runs_resource(node) && reach(nodes, cut, node) >= majority && told
@@ -94,7 +96,7 @@ fn go_through(lab: &Lab, nodes: &[&str], cut: &Cut) {
     lab.assert_never_two();
 }
 
-/// Takes hosts through a part of a list, so that the parts can run side by side.
+/// Runs one part of a list of cuts in its own lab, so that the parts can run in parallel.
 fn part(nodes: &[&'static str], cuts: &[Cut], part: usize, of: usize) {
     let plan = plan(nodes)
         .set("heartbeat_interval", "250ms")
@@ -124,8 +126,8 @@ fn between(group: usize, both_ways: bool) -> Cut {
     links(&FIVE).into_iter().filter(crosses).collect()
 }
 
-/// Those that say most of five nodes: every one-way link alone, every division into two groups, every group that is heard or hears but not
-/// both. Sixteen of the groups are the other sixteen's complements.
+/// The most informative cuts of five nodes: each one-way link alone, each division into two groups, and each group cut
+/// off in one direction only. A two-way division needs only half of the groups, because the rest are their complements.
 fn main_cuts_of_five() -> Vec<Cut> {
     let alone = links(&FIVE).into_iter().map(|link| Cut::from([link]));
     let divided = (1..16).map(|group| between(group, true));
@@ -133,11 +135,12 @@ fn main_cuts_of_five() -> Vec<Cut> {
     alone.chain(divided).chain(one_way).collect()
 }
 
-/// Every set of pairs that cannot talk: what a connection needs both ways for, it cannot tell from a link that is cut one way.
+/// Every set of pairs that cannot communicate. A connection needs both directions, so a one-way cut has the same effect
+/// as a full one.
 fn all_cuts_of_five() -> Vec<Cut> {
     let links = links(&FIVE);
     let pairs: Vec<OneWay> = links.into_iter().filter(|(from, to)| from < to).collect();
-    // One way in half of them, the other way in others, both ways in the rest.
+    // Vary the direction: one way, the other way, or both.
     let cut = |bits: usize| -> Cut {
         let links = chosen(&pairs, bits).into_iter().enumerate();
         links
@@ -151,7 +154,7 @@ fn all_cuts_of_five() -> Vec<Cut> {
     (1..1 << pairs.len()).map(cut).collect()
 }
 
-/// As many of a list as there is time for: another share of it each time, unless all is wanted.
+/// A sample of at most `most` cuts that differs from run to run, or all cuts if the environment variable asks for that.
 fn share(cuts: Vec<Cut>, most: usize) -> Vec<Cut> {
     if std::env::var_os(ALL).is_some_and(|value| value == "1") || cuts.len() <= most {
         return cuts;
@@ -162,7 +165,8 @@ fn share(cuts: Vec<Cut>, most: usize) -> Vec<Cut> {
     cuts.into_iter().skip(first).step_by(step).collect()
 }
 
-/// A primary that keeps one of two secondaries, among those who know no lease: so the record shows it when something runs twice.
+/// Control test: without the lease, a primary that still reaches one of two secondaries causes an overlap, and the
+/// event log must show it.
 #[test]
 fn without_the_lease_such_a_cut_is_found_to_run_the_resource_twice() {
     let Some(lab) = Plan::new(&["a", "b", "c", "w"]).hosts() else { return };

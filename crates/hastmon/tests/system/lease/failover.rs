@@ -1,4 +1,4 @@
-//! What dies, and where the resource runs next.
+//! Tests of where the resource runs after a process or host dies.
 
 use std::fs;
 use std::time::Duration;
@@ -33,7 +33,7 @@ fn with_auto_takeover_off_it_is_left_to_an_operator_until_a_reload_says_otherwis
     let lab = plan(&["a", "b", "w"]).set("auto_takeover", "off").loopback();
     lab.run_standard();
     lab.power_off("a");
-    // Its lease and the time for `stop` are over after 10.1 s.
+    // The lease and the stop budget expire after 10.1 s.
     stays(LONG_ENOUGH, "b is secondary", || lab.res("b").role == "secondary");
     let text = fs::read_to_string(lab.config()).unwrap();
     lab.write_config(&text.replace("auto_takeover off", "auto_takeover on"));
@@ -72,7 +72,7 @@ fn loses_its_script(then: impl FnOnce(&Lab)) {
     let lab = plan(&["a", "b", "w"]).set("attempts", "5").loopback();
     lab.run_standard();
     let service = lab.services("a")[0].1;
-    // What it was killed by leaves no word in the record.
+    // The service is killed without the script, so the event log does not record its end.
     lab.may_overlap();
     lab.before("b", "start", &format!("! [ -e /proc/{service}/cwd ] || log beside"));
     std::fs::remove_file(lab.script("a")).unwrap();
@@ -113,11 +113,12 @@ fn daemon_worker_and_service_killed_at_once_are_a_dead_host() {
 fn the_votes_of_a_dead_host_bind_for_their_whole_time() {
     let lab = plan(&["a", "b", "w"]).set("lease", "3").set("stop_timeout", "3").loopback();
     lab.run_standard();
-    // Before: to find all of its processes takes a while on a busy machine, and it is dead after the first ones.
+    // Take the time first: finding all processes takes a while on a busy machine, and the node is dead after the first
+    // are killed.
     let dead = now_ns();
     lab.power_off("a");
     let up = lab.wait_after(dead, "b", "up res");
-    // Renewed at most a heartbeat before the end; both times are cut off to 10 ms.
+    // The last renewal was at most one heartbeat before the power loss. Both times are truncated to 10 ms.
     let waited = seconds(up - dead);
     assert!(waited >= 6.06 - 1.0 - 0.05, "started after {waited:.2} s");
 }
@@ -127,7 +128,7 @@ fn a_daemon_that_is_told_to_end_gives_the_lease_back() {
     let lab = plan(&["a", "b", "w"]).set("lease", "40").set("stop_timeout", "40").loopback();
     lab.run_standard();
     assert_eq!(lab.stop("a"), 0);
-    // The votes would bind for 80 s, and patience is 60 s.
+    // Without a release the votes would stay bound for 80 s, longer than the 60 s wait timeout.
     lab.wait_status("b", "primary", "run");
     wait_line(&lab, "b", &["taking over: the lease was given back"]);
 }
@@ -151,7 +152,7 @@ fn a_frozen_worker_is_replaced_before_its_lease_ends() {
     pause(LONG_ENOUGH);
     lab.assert_never_two();
     wait_for("it runs", || lab.running("a") + lab.running("b") == 1);
-    // On a machine that is not too busy it has not moved.
+    // Unless the machine is very busy, the resource has not moved.
     if lab.running("a") == 1 && lab.count("a", "stop res") == 0 {
         assert_eq!(lab.services("a"), services);
     }
@@ -216,7 +217,7 @@ fn of_two_secondaries_one_takes_over() {
 #[test]
 fn heartbeats_of_less_than_a_second_are_kept() {
     for heartbeat in ["100ms", "25ms"] {
-        // A lease and a budget that hold on a busy machine as well.
+        // The lease and the stop budget are long enough for a busy machine.
         let lab = plan(&["a", "b", "w"])
             .set("heartbeat_interval", heartbeat)
             .set("timeout", "1")

@@ -1,5 +1,5 @@
-//! Whole hosts, as network namespaces: no power, no network, no time. They need root, and fail without it unless HASTMON_SKIP_NETNS=1 says
-//! that they are to be left out.
+//! Tests of whole hosts (network namespaces) that lose power, lose their network or freeze. They need root, and fail
+//! without it unless HASTMON_SKIP_NETNS=1 skips them.
 
 use std::time::Duration;
 
@@ -67,7 +67,7 @@ fn a_primary_that_keeps_one_of_two_secondaries_goes_on_when_that_is_a_majority()
 
 #[test]
 fn with_two_watchdogs_a_stop_that_takes_most_of_its_budget_is_over_before_the_other_starts() {
-    // Nine tenths; the rest is a second, which a busy machine may need.
+    // `stop` takes nine tenths of its budget. The remaining second is a margin for a busy machine.
     let Some(lab) = plan(&["a", "b", "w", "v"]).set("lease", "10").set("stop_timeout", "10").hosts() else { return };
     lab.before("a", "stop", "sleep 9");
     lab.run_standard();
@@ -83,7 +83,7 @@ fn with_two_watchdogs_a_stop_that_takes_most_of_its_budget_is_over_before_the_ot
 #[test]
 fn a_stop_that_exceeds_its_budget_is_said_on_the_spot() {
     let Some(lab) = plan(&["a", "b", "w", "v"]).set("stop_timeout", "2").hosts() else { return };
-    // What lease.md cannot prevent without fencing.
+    // The lease cannot prevent this overlap without fencing; see docs/lease.md.
     lab.may_overlap();
     lab.before("a", "stop", "exec sleep 1000");
     lab.run_standard();
@@ -92,7 +92,7 @@ fn a_stop_that_exceeds_its_budget_is_said_on_the_spot() {
     wait_for("a says that it failed", || lab.res("a").state.as_deref() == Some("failed"));
     lab.wait_status("b", "primary", "run");
     assert_eq!(lab.running("a"), 1);
-    // It goes on trying.
+    // The worker keeps retrying `stop`.
     let times = lab.count("a", "stop res");
     lab.wait_call("a", "stop res", times + 1);
     lab.as_usual("a", "stop");
@@ -106,14 +106,14 @@ fn a_host_that_freezes_is_replaced_and_stops_at_once_when_it_wakes() {
     lab.may_overlap();
     lab.freeze("a");
     lab.wait_status("b", "primary", "run");
-    // Until here nothing ran twice: what is frozen does not run.
+    // There has been no overlap so far, because a frozen resource does not run.
     lab.assert_never_two();
     let thawed = now_ns();
     lab.thaw("a");
     lab.wait_after(thawed, "a", "down res");
     lab.wait_status("a", "secondary", "stopped");
     wait_line(&lab, "a", &["no majority has renewed the lease, which ended"]);
-    // What lease.md admits: it runs on for as long as `stop` takes, and not longer.
+    // As docs/lease.md states, the resource keeps running only for as long as `stop` takes.
     let found = overlaps(&lab.events());
     assert!(found.iter().all(|overlap| overlap.until_ns.is_some()) && found.len() <= 1, "{found:?}");
     let after = lab.events().into_iter().filter(|event| event.at_ns + 10_000_000 >= thawed && event.node == "a");

@@ -1,4 +1,4 @@
-//! A node that is certainly off need not be waited for; and what is done about one that cannot stop.
+//! Tests of fencing, which avoids waiting for a node that is known to be off, and of `on_stop_failure`.
 
 use std::fs;
 use std::path::Path;
@@ -10,17 +10,17 @@ use crate::support::process;
 use crate::support::time::{now_ns, seconds, stays, wait_for};
 use rustix::process::Signal;
 
-/// What the record's clock cuts off, and the pace of clocks.
+/// Tolerance in seconds for the event log's truncated times and for clock drift.
 const BLUR: f64 = 0.05;
 
-/// At which place of the record something stands for the `time`th time, counted from 1.
+/// The index in the event log of the `time`th occurrence of an event, counted from 1.
 fn place(lab: &Lab, node: &str, call: &str, time: usize) -> Option<usize> {
     let events = lab.events();
     let mut found = events.iter().enumerate().filter(|(_, event)| event.node == node && event.call() == call);
     found.nth(time - 1).map(|(at, _)| at)
 }
 
-/// Of a dead primary whose votes bind for 20 s; it is missed for 10 s.
+/// The votes for the dead primary are bound for 20 s, but it is fenced after 10 s of silence.
 #[test]
 fn a_holder_that_is_fenced_is_replaced_at_once() {
     let Some(lab) = plan(&["a", "b", "w"]).set("lease", "10").set("stop_timeout", "10").hosts() else { return };
@@ -29,7 +29,7 @@ fn a_holder_that_is_fenced_is_replaced_at_once() {
     wait_says(&lab, "b", "protection", "lease+fencing");
     lab.power_off("a");
     lab.wait_after(now_ns(), "b", "up res");
-    // `PATH fence RESOURCE NODE`.
+    // The script is run as `PATH fence RESOURCE NODE`.
     let fenced = place(&lab, "b", "fence res a", 1).expect("the script is called");
     assert!(Some(fenced) < place(&lab, "b", "up res", 1));
     wait_line(&lab, "b", &["a is off, says the fence script: its lease is over"]);
@@ -42,7 +42,7 @@ fn a_holder_that_is_fenced_is_replaced_at_once() {
     );
 }
 
-/// Has the primary's host die, its votes bound for 10.1 s, with a fence script that does not fence.
+/// Powers off the primary's host while the fence script fails, and checks that its votes stay bound for 10.1 s.
 fn in_vain(shell: &str, lines: &str, says: &str) {
     let Some(lab) = plan(&["a", "b", "w"]).hosts() else { return };
     lab.fence_by(shell, lines);
@@ -51,7 +51,7 @@ fn in_vain(shell: &str, lines: &str, says: &str) {
     let dead = now_ns();
     wait_line(&lab, "b", &["[ERROR]", "the fence script did not turn a off", says]);
     let up = lab.wait_after(dead, "b", "up res");
-    // Renewed at most a heartbeat before the end.
+    // The last renewal was at most one heartbeat before the power loss.
     let waited = seconds(up - dead);
     assert!(waited >= 10.1 - 1.0 - BLUR, "started after {waited:.2} s");
     assert!(lab.count("b", "fence res a") >= 1);
@@ -70,11 +70,11 @@ fn a_fence_script_that_hangs_is_ended_and_frees_no_votes() {
 #[test]
 fn fencing_ends_what_daemon_and_worker_have_left_when_both_were_killed() {
     let Some(lab) = plan(&["a", "b", "w"]).set("lease", "10").set("stop_timeout", "10").hosts() else { return };
-    // The switch of a's power socket.
+    // The script acts as the power switch of a.
     lab.fence_by("kill -9 $(cat $lab/$3/run/$2) && log $3 died", "");
     lab.run_standard();
     let worker = lab.worker("a", "hastmon: res (primary)").unwrap();
-    // Neither may hear of the other's end.
+    // Neither process may notice the other's death.
     process::freeze(lab.pid("a"));
     process::signal(worker, Signal::KILL);
     lab.kill("a");
@@ -108,7 +108,7 @@ fn healthy_nodes_are_not_fenced_when_an_operator_wants_another_primary() {
     assert_eq!(calls, [0; 3]);
 }
 
-/// With its vote, which it cannot give to anybody else.
+/// The survivor assumes its peer's vote, which the fenced peer cannot give to any other node.
 #[test]
 fn of_two_hosts_the_one_that_is_left_has_the_other_one_fenced_and_takes_over() {
     let Some(lab) = plan(&["a", "b"]).hosts() else { return };
@@ -140,7 +140,7 @@ fn of_two_hosts_neither_is_fenced_while_a_resource_has_left_one_file_alone() {
     }
 }
 
-/// It may be booting after its maintenance.
+/// Resumes the resource while the peer is off, as it may be when it is still booting after maintenance.
 fn resume_without_the_other(script: &str, says: &str) {
     let Some(lab) = plan(&["a", "b"]).hosts() else { return };
     lab.fence_by(script, "");
@@ -162,13 +162,13 @@ fn of_two_hosts_resume_says_that_the_one_that_is_away_is_being_turned_off() {
     resume_without_the_other("sleep 20", "turns b OFF now");
 }
 
-/// Whether the script has ended before the answer is a matter of a moment.
+/// The script may or may not finish before the reply, so both wordings are accepted.
 #[test]
 fn of_two_hosts_resume_tells_of_a_fence_script_that_is_quick() {
     resume_without_the_other("exit 0", " b OFF");
 }
 
-/// The next daemon has never heard the other one.
+/// The new daemon has never received a message from the peer.
 #[test]
 fn of_two_hosts_the_one_that_is_left_has_both_votes_under_its_next_daemon() {
     let Some(lab) = plan(&["a", "b"]).hosts() else { return };
@@ -183,7 +183,7 @@ fn of_two_hosts_the_one_that_is_left_has_both_votes_under_its_next_daemon() {
     assert_eq!(lab.count("a", "stop res"), 0);
 }
 
-/// Its cable is out, and the other one is well: that has it turned off.
+/// The host with the unplugged cable must not fence. Its healthy peer fences it.
 #[test]
 fn of_two_hosts_the_one_without_a_link_has_nobody_fenced() {
     let Some(lab) = plan(&["a", "b"]).hosts() else { return };
@@ -213,7 +213,7 @@ fn of_two_hosts_the_one_without_an_address_has_nobody_fenced() {
     assert_eq!(lab.count("a", "fence res b"), 0);
 }
 
-/// It will not come back, and a new host is to take its place.
+/// The dead host will not return, and a new host replaces it.
 #[test]
 fn of_two_hosts_the_dead_one_is_replaced_by_a_new_one_of_the_same_name() {
     let Some(lab) = plan(&["a", "b"]).hosts() else { return };
@@ -236,7 +236,7 @@ fn of_two_hosts_the_dead_one_is_replaced_by_a_new_one_of_the_same_name() {
     assert_eq!(lab.services("a"), before);
 }
 
-/// As for the maintenance of both. The votes of a lease bind for longer than this test has patience.
+/// This happens in maintenance of both hosts. The hold is longer than the test's wait timeout.
 #[test]
 fn two_hosts_that_were_stopped_one_after_the_other_go_on_when_both_are_back() {
     let lab = plan(&["a", "b"]).set("lease", "300").loopback();
@@ -252,9 +252,9 @@ fn two_hosts_that_were_stopped_one_after_the_other_go_on_when_both_are_back() {
     wait_says(&lab, "a", "lease", "2 of 2 votes");
 }
 
-/// A primary without a majority whose `stop` hangs.
+/// Makes the primary lose its quorum while its `stop` hangs.
 fn cannot_stop(lab: &Lab) {
-    // What lease.md cannot prevent: on this host nothing really goes off.
+    // The overlap is expected, because the test does not really power the host off.
     lab.may_overlap();
     lab.before("a", "stop", "exec sleep 1000");
     lab.hosts().isolate("a");
@@ -287,7 +287,8 @@ fn a_worker_whose_stop_fails_at_once_waits_for_the_script_that_turns_its_host_of
     wait_line(&lab, "a", &["a is off, says the fence script"]);
 }
 
-/// By the kernel the daemon and all that it starts may not reboot anything, and the trigger for that is a file of this test where there is one.
+/// The daemon and its children run without the capability to reboot, and a test file replaces the sysrq trigger if
+/// there is one.
 #[test]
 fn a_node_that_cannot_stop_in_time_reboots_by_the_kernel_itself_before_it_tries_again() {
     let Some(lab) = plan(&["a", "b", "w"]).in_resource("\ton_stop_failure reboot").hosts() else { return };

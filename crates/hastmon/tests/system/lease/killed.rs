@@ -1,4 +1,4 @@
-//! What hastmon leaves when it is killed or stands still, while the service lives on.
+//! Tests in which hastmon is killed or frozen while the service keeps running.
 
 use rustix::process::Signal;
 
@@ -12,7 +12,7 @@ fn worker(lab: &Lab, node: &str) -> i32 {
     lab.worker(node, "hastmon: res (primary)").unwrap()
 }
 
-/// How many calls of `stop` have begun on a node by the time that the first one has ended.
+/// How many `stop` hooks had begun on a node when the resource first went down.
 fn stops_before_the_first_end(lab: &Lab, node: &str) -> usize {
     let calls = lab.calls(node);
     calls.iter().take_while(|call| *call != "down res").filter(|call| *call == "stop res").count()
@@ -30,7 +30,7 @@ fn a_stop_that_a_killed_worker_has_left_is_let_end_and_none_is_called_beside_it(
     wait_line(&lab, "a", &["[WARNING]", "was killed while it called stop, which still runs: waiting for it"]);
     lab.wait_call("a", "down res", 1);
     assert_eq!(stops_before_the_first_end(&lab, "a"), 1, "{:?}", lab.calls("a"));
-    // The votes are bound to a, which has lost its word to give them back with its worker: it may be the one that gets them.
+    // The release was lost with the worker, so the votes stay bound to a, which may win them again.
     wait_for("somebody runs it", || lab.running("a") + lab.running("b") == 1);
 }
 
@@ -50,14 +50,15 @@ fn a_cut_off_primary_whose_worker_is_killed_while_it_stops_is_stopped_before_the
     assert_eq!(stops_before_the_first_end(&lab, "a"), 1, "{:?}", lab.calls("a"));
 }
 
-/// Nothing of hastmon acts on this host, and what runs there runs: without fencing another node must start it some time.
+/// Checks the case in which no hastmon process on a can act while the resource runs there. Without fencing, another
+/// node eventually starts it too. `back` restores hastmon, which must then stop the resource.
 fn stopped_as_soon_as_hastmon_is_back(lab: &Lab, back: impl FnOnce()) {
     lab.may_overlap();
     let before = now_ns();
     lab.wait_status("b", "primary", "run");
     lab.wait_after(before, "b", "up res");
     assert_eq!(lab.running("a"), 1);
-    // Not before the votes were free, all the same.
+    // Even so, b starts only after it has won the lease.
     wait_line(lab, "b", &["holds the lease"]);
     let back_at = now_ns();
     back();
@@ -76,7 +77,7 @@ fn stopped_as_soon_as_hastmon_is_back(lab: &Lab, back: impl FnOnce()) {
 fn a_service_without_daemon_and_worker_is_stopped_by_the_next_daemon() {
     let lab = cluster();
     let old = worker(&lab, "a");
-    // Neither may hear of the other's end.
+    // Neither process may notice the other's death.
     process::freeze(lab.pid("a"));
     process::signal(old, Signal::KILL);
     lab.kill("a");
@@ -91,7 +92,7 @@ fn a_service_without_daemon_and_worker_is_stopped_by_the_next_daemon() {
 fn daemon_and_worker_that_stood_still_stop_at_once_when_they_wake() {
     let lab = cluster();
     let (daemon, old) = (lab.pid("a"), worker(&lab, "a"));
-    // The daemon first: it would replace a worker that stands still.
+    // Freeze the daemon first, because it would replace a frozen worker.
     process::freeze(daemon);
     process::freeze(old);
     stopped_as_soon_as_hastmon_is_back(&lab, || {
@@ -116,9 +117,10 @@ fn a_worker_that_stood_still_until_its_successor_ran_changes_nothing_when_it_wak
     assert_eq!((lab.services("a"), lab.count("a", "stop res"), lab.count("b", "start res")), (services, 0, 0));
 }
 
-/// Daemon and worker of `a` are killed, and the next daemon finds the file as `edit` leaves it. What runs is stopped by the script that has started it.
+/// Kills the daemon and worker of `a`, changes the configuration with `edit`, and starts a new daemon. The resource
+/// must be stopped by the script that started it.
 fn is_stopped_by_the_next_daemon(edit: impl FnOnce(&Lab, String) -> String) {
-    // Long, so that the other node does not start it meanwhile.
+    // Use a long lease, so that the other node does not start the resource in the meantime.
     let lab = plan(&["a", "b", "w"]).set("lease", "60").loopback();
     lab.run_standard();
     let old = worker(&lab, "a");

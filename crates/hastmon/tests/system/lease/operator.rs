@@ -1,4 +1,4 @@
-//! What operators ask for: switchover, failback, force.
+//! Tests of operator commands: switchover, failback and forced start.
 
 use std::process::{Command, Stdio};
 use std::time::Duration;
@@ -24,7 +24,7 @@ fn a_node_that_does_not_hear_the_primary_says_where_it_may_run() {
     let Some(lab) = plan(&["a", "b", "w"]).hosts() else { return };
     lab.run_standard();
     lab.hosts().cut("a", "b");
-    // The vote of b is free by then; that of w is renewed.
+    // By then the vote of b has expired, while that of w is still being renewed.
     pause(Duration::from_secs(10));
     let told = lab.ctl("b", &["status", "--json"]).stdout;
     assert!(told.contains("may run on a, which had the lease last and is not heard here"), "{told}");
@@ -45,7 +45,7 @@ fn a_switchover_moves_the_resource_and_tells_each_step() {
     lab.wait_status("b", "primary", "run");
     lab.wait_status("a", "secondary", "stopped");
     assert!(epoch(&lab, "b") > before);
-    // And back, to the best node.
+    // Switch back without naming a target, which selects the best node.
     wait_for("a is ready", || switchover(&lab, "b", &["res"]).code == 0);
     lab.wait_status("a", "primary", "run");
 }
@@ -76,7 +76,7 @@ fn a_switchover_to_a_node_that_is_not_ready_is_refused_and_stops_nothing() {
     refused(&lab, "a", &["res", "nobody"], "nobody");
     refused(&lab, "a", &["res", "a"], "a");
     lab.power_off("b");
-    // Before that it would try.
+    // Until a notices the loss, it would attempt the switchover.
     wait_line(&lab, "a", &["connection to b", "lost"]);
     wait_for("a knows that b is gone", || switchover(&lab, "a", &["res", "b"]).stderr.contains("b is not connected"));
     refused(&lab, "a", &["res"], "no secondary is connected");
@@ -116,7 +116,7 @@ fn during_a_switchover_another_one_is_refused() {
 
 #[test]
 fn a_better_node_that_is_told_to_be_primary_gets_the_resource_back() {
-    // Longer than patience: it need not wait until votes are free by themselves.
+    // The hold is longer than the wait timeout, so the test passes only if the votes are released.
     let lab = plan(&["a", "b", "w"]).set("lease", "40").set("stop_timeout", "40").loopback();
     lab.run_standard();
     lab.stop("a");
@@ -148,7 +148,7 @@ fn a_primary_says_what_it_waits_for() {
     wait_says(&lab, "a", "waits", "waiting for votes: 1 of 3 nodes in reach, needs 2");
     wait_line(&lab, "a", &["not started yet: waiting for votes: 1 of 3"]);
     assert_eq!((lab.running("a"), lab.count("a", "start res")), (0, 0));
-    // Its role alone makes no difference: a node in init votes.
+    // Starting b is enough, because a node votes even in the role `init`.
     lab.start("b");
     lab.wait_status("a", "primary", "run");
     assert_eq!(lab.res("b").role, "init");
@@ -164,7 +164,7 @@ fn force_starts_without_a_majority_and_only_with_the_word_of_an_operator() {
     lab.wait_status("b", "secondary", "stopped");
     lab.role("b", "primary");
     wait_says(&lab, "b", "waits", "1 of 3 nodes in reach, needs 2");
-    // Nobody is there to ask.
+    // There is no terminal to ask for confirmation.
     let output = lab.ctl("b", &["role", "--force", "primary", "res"]);
     assert!(output.code != 0 && output.stderr.contains("--yes"), "{output:?}");
     assert_eq!(lab.count("b", "start res"), 0);
@@ -174,7 +174,7 @@ fn force_starts_without_a_majority_and_only_with_the_word_of_an_operator() {
     wait_line(&lab, "b", &["[WARNING]", "FORCED"]);
     wait_says(&lab, "b", "lease", "FORCED by an operator");
     stays(Duration::from_secs(5), "it runs on b", || lab.running("b") == 1);
-    // When the others are back it has a lease as anybody else.
+    // When the other nodes return, b wins a regular lease.
     lab.start("a");
     lab.start("w");
     wait_says(&lab, "b", "lease", "held here until +");

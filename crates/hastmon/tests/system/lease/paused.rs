@@ -1,4 +1,4 @@
-//! Paused resources: daemons come and go under a running service, and nobody else starts it.
+//! Tests of paused resources: daemons are restarted while the service keeps running, and no other node starts it.
 
 use std::process::Command;
 use std::time::Duration;
@@ -8,17 +8,17 @@ use crate::support::command::run;
 use crate::support::lab::{Lab, hastmonctl};
 use crate::support::time::{pause, stays, wait_for};
 
-/// Longer than (lease 5 s + stop_timeout 5 s) x 1.01: votes that are not kept would be free.
+/// Longer than (lease 5 s + stop_timeout 5 s) x 1.01, after which votes that are not pinned have expired.
 const VOTES_FREE: Duration = Duration::from_secs(12);
 
-/// The resource runs on `a`, and is paused.
+/// A lab in which the resource runs on `a` and is paused.
 fn paused() -> Lab {
     pause_it(cluster())
 }
 
 fn pause_it(lab: Lab) -> Lab {
     wait_says(&lab, "a", "lease", "3 of 3 votes");
-    // On any node.
+    // A pause can be requested on any node.
     let output = lab.ctl("w", &["pause", "res"]);
     assert_eq!(output.code, 0, "{output:?}");
     let text = "hastmon on its primary a may be stopped: 3 of 3 votes are kept";
@@ -62,7 +62,7 @@ fn each_daemon_is_stopped_and_started_again_under_a_running_resource() {
     pause(VOTES_FREE);
     lab.wait_status("a", "primary", "run");
     assert_eq!((starts_and_stops(&lab), lab.running("a")), (before, 1));
-    // And all is as ever.
+    // Failover works normally again.
     lab.kill("a");
     lab.wait_status("b", "primary", "run");
 }
@@ -135,7 +135,7 @@ fn what_an_operator_wants_of_a_paused_resource_is_refused_and_the_pause_named() 
     }
     let output = lab.ctl("a", &["switchover", "res"]);
     assert!(output.code == 1 && output.stderr.contains("paused by"), "{output:?}");
-    // The secondary is refused by itself; and nobody is asked whether the service may be interrupted.
+    // The secondary refuses a switchover too, and `drill` refuses before it asks for confirmation.
     let output = lab.ctl("b", &["switchover", "res", "b"]);
     assert!(output.code == 1 && output.stderr.contains("hastmonctl resume res first"), "{output:?}");
     let mut drill = Command::new(hastmonctl());
@@ -155,7 +155,7 @@ fn a_pause_with_an_end_does_not_end_the_longer_one_of_somebody_else() {
     let output = lab.ctl("b", &["pause", "--for", "1s", "all"]);
     assert!(output.code == 0 && output.stdout.contains("lasts longer than yours, and stays"), "{output:?}");
     assert!(!lab.res("b").says("paused").contains("for another"), "{:?}", lab.res("b"));
-    // Who has begun it may give it an end.
+    // The operator who began the pause may give it a time limit.
     assert_eq!(lab.ctl("w", &["pause", "--for", "1h", "res"]).code, 0);
     wait_says(&lab, "b", "paused", "for another");
 }
@@ -169,7 +169,7 @@ fn what_is_paused_on_another_node_is_not_started_here_under_a_new_name() {
     let (checked, refused) = (lab.ctl("b", &["check"]), lab.ctl("b", &["reload"]));
     assert!(checked.code != 0 && checked.stdout.contains(why), "{checked:?}");
     assert!(refused.code != 0 && refused.stderr.contains(why), "{refused:?}");
-    // As it is told there.
+    // Follow the advice in that message.
     lab.start("a");
     lab.wait_call("a", "down res", 1);
     for node in ["b", "w"] {

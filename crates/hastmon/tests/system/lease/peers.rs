@@ -1,4 +1,4 @@
-//! Nodes that do not fit together: each side says what differs.
+//! Tests of nodes with mismatched configurations. Both sides must report the difference.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use crate::support::time::{pause, wait_for};
 
 const KEY: &str = "\tkey {\n\t\talgorithm SHA256\n\t\tsecret \"one secret that is long enough\"\n\t}\n";
 
-/// Starts a node with another configuration than the rest.
+/// Starts a node with a different configuration than the others.
 fn start_with(lab: &Lab, node: &str, text: &str) {
     lab.write_config(text);
     lab.start(node);
@@ -23,7 +23,7 @@ fn with_a_key_all_is_as_without() {
     lab.wait_status("b", "primary", "run");
 }
 
-/// The primary last, and longer than a lease after the others: it goes on by the connections that it has.
+/// The primary is reloaded last, more than a lease after the others. It continues over its existing connections.
 #[test]
 fn the_secret_is_changed_on_one_node_after_the_other_and_nothing_is_interrupted() {
     let lab = plan(&["a", "b", "w"]).in_resource(KEY).loopback();
@@ -38,7 +38,7 @@ fn the_secret_is_changed_on_one_node_after_the_other_and_nothing_is_interrupted(
     assert_eq!((lab.count("a", "start res"), lab.count("a", "stop res"), lab.count("b", "start res")), (1, 0, 0));
 }
 
-/// Whoever takes over makes new connections, also to the node that has got another secret.
+/// The node that takes over opens new connections, including to the node with the changed secret.
 #[test]
 fn while_one_node_has_another_secret_it_is_named_everywhere_and_failover_works() {
     let lab = plan(&["a", "b", "w"]).in_resource(KEY).loopback();
@@ -60,7 +60,7 @@ fn while_one_node_has_another_secret_it_is_named_everywhere_and_failover_works()
     }
     lab.power_off("a");
     lab.wait_status("b", "primary", "run");
-    // Longer than any lease that it had before its new worker.
+    // Wait longer than any lease that b held before its new worker started.
     pause(Duration::from_secs(10));
     lab.wait_status("b", "primary", "run");
     assert_eq!((lab.count("b", "start res"), lab.count("b", "stop res")), (1, 0));

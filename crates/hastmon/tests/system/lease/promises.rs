@@ -1,4 +1,5 @@
-//! What `status`, `explain` and the log say of a failure, before it and after it: a promise is kept, the cause is named, and the node that has it.
+//! Tests of what `status`, `explain` and the log report before and after a failure. Forecasts must be correct, and
+//! reports must name the cause and the affected node.
 
 use std::process::Command;
 
@@ -11,12 +12,12 @@ use crate::support::lab::{Lab, hastmonctl};
 use crate::support::time::{stays, wait_for};
 
 fn explains(lab: &Lab, node: &str) -> String {
-    // Sentences are wrapped.
+    // Undo the line wrapping.
     let text = lab.ctl(node, &["explain", "res"]).stdout;
     text.split_whitespace().collect::<Vec<_>>().join(" ")
 }
 
-/// The nodes that a node shows as primary, with what it knows of their state.
+/// The nodes that a node shows as primary, each with its last known state.
 fn primaries(lab: &Lab, node: &str) -> Vec<(String, String)> {
     let status: serde_json::Value = serde_json::from_str(&lab.ctl(node, &["status", "--json"]).stdout).unwrap();
     let text = |value: &serde_json::Value| value.as_str().unwrap_or_default().to_string();
@@ -42,7 +43,7 @@ fn a_standby_counts_the_votes_that_are_left_without_the_primary() {
 
 #[test]
 fn a_dead_primary_is_never_shown_beside_the_one_that_has_taken_over() {
-    // On hosts of their own: there a machine that loses its power does not say goodbye.
+    // Use separate hosts, where a power loss does not close connections.
     let Some(lab) = plan(&["a", "b", "w"]).hosts() else { return };
     lab.run_standard();
     wait_says(&lab, "b", "standby", "would take over in about");
@@ -93,7 +94,7 @@ fn a_stop_that_fails_here_is_not_blamed_on_the_other_node() {
 fn a_node_that_is_being_restarted_calls_nobody_a_stranger() {
     let lab = plan(&["a", "b", "w"]).set("stop_timeout", "5").loopback();
     lab.run_standard();
-    // It takes a while, and the others call again and again meanwhile.
+    // The shutdown takes a while, and the other nodes keep reconnecting in the meantime.
     lab.before("a", "stop", "sleep 3");
     lab.signal("a", Signal::TERM);
     lab.ended("a");
@@ -107,20 +108,20 @@ fn a_node_that_is_being_restarted_calls_nobody_a_stranger() {
 #[test]
 fn the_daemon_says_where_its_state_directory_is() {
     let lab = cluster();
-    // The daemon was started with -s, and the file says nothing of it.
+    // The daemon was started with -s, and the configuration does not name the state directory.
     let ask = |words: &[&str]| run(Command::new(hastmonctl()).arg("history").args(words).args(["--node", "a"]));
     let output = ask(&["--json", "-c", &lab.config().display().to_string()]);
     assert!(output.code == 0 && output.stdout.contains("\"daemon_started\""), "{output:?}");
     let checked = lab.ctl("a", &["check"]).stdout;
     assert!(!checked.contains("statedir"), "{checked}");
-    // Nor need the file be there.
+    // The configuration file does not even have to exist.
     let output = ask(&["--control", &lab.control_socket("a").display().to_string(), "-c", "/nonexistent"]);
     assert!(output.code == 0 && output.stdout.contains("holds the lease"), "{output:?}");
 }
 
 #[test]
 fn what_may_not_be_killed_is_told_with_the_capability() {
-    // It takes other users.
+    // Switching to another user needs root.
     if are_skipped() {
         return;
     }

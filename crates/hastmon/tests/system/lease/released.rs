@@ -24,7 +24,7 @@ fn released(program: &str) -> PathBuf {
     program_of("4d2dd63", program)
 }
 
-/// Starts a node's daemon, that of the release or that of today.
+/// Starts a node's daemon from the last release or from the current build.
 fn start(lab: &Lab, node: &str, is_old: bool) {
     if is_old {
         let program = released("hastmon");
@@ -34,13 +34,13 @@ fn start(lab: &Lab, node: &str, is_old: bool) {
     }
 }
 
-/// The node runs it, and a majority votes for that.
+/// Waits until the node runs the resource with all three votes.
 fn runs_on(lab: &Lab, node: &str) {
     lab.wait_status(node, "primary", "run");
     wait_says(lab, node, "lease", "3 of 3 votes");
 }
 
-/// A primary that loses its power, a node that comes back, and a switchover, with daemons of the release on these nodes.
+/// Tests a power loss of the primary, its return and a switchover, with the last release on the nodes in `old`.
 fn one_cluster(old: &[&str]) {
     let lab = plan(&["a", "b", "w"]).loopback();
     let is_old = |node: &str| old.contains(&node);
@@ -84,7 +84,7 @@ fn starts_and_stops(lab: &Lab) -> usize {
     lab.nodes().map(|node| lab.count(node, "start res") + lab.count(node, "stop res")).sum()
 }
 
-/// The documented way: pause with what is installed, replace each daemon, resume.
+/// The documented procedure: pause with the installed version, replace each daemon, then resume.
 #[test]
 #[ignore = "needs the programs of the releases, which tests/run builds"]
 fn a_cluster_of_the_release_moves_to_this_one_under_a_running_resource() {
@@ -109,7 +109,7 @@ fn a_cluster_of_the_release_moves_to_this_one_under_a_running_resource() {
     stays(LONG_ENOUGH, "it runs on", || lab.services("a") == service);
     assert_eq!(starts_and_stops(&lab), before);
     assert!(lab.ctl_history("a", &[]).contains("holds the lease"), "what was recorded before is still there");
-    // And all is as ever.
+    // Failover works normally afterwards.
     lab.power_off("a");
     lab.wait_status("b", "primary", "run");
 }
@@ -134,7 +134,7 @@ fn upgrade_says_how_to_replace_a_daemon_of_the_release_that_was_started_by_hand(
     assert_eq!((lab.running("a"), lab.count("a", "stop res")), (1, 0));
 }
 
-/// Without a pause it costs what a switchover does.
+/// Without a pause, the upgrade causes the same interruption as one switchover.
 #[test]
 #[ignore = "needs the programs of the releases, which tests/run builds"]
 fn daemons_that_are_replaced_one_by_one_hand_the_resource_over_once() {

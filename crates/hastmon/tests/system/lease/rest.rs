@@ -1,4 +1,5 @@
-//! Workers that rest while nothing happens, with real processes: what wakes them, and what dies meanwhile.
+//! Tests of steady resources with real processes: what wakes an idle worker, and what happens when something dies in
+//! the meantime.
 
 use std::time::Duration;
 
@@ -9,14 +10,14 @@ use crate::support::lab::Lab;
 use crate::support::process;
 use crate::support::time::{now_ns, pause, wait_for, wait_some};
 
-/// The title of the process that calls `status` for workers that rest.
+/// The process title of the status runner, which runs `status` for steady resources.
 const CHECKER: &str = "hastmon status";
 
 fn checker(lab: &Lab, node: &str) -> Option<i32> {
     lab.worker(node, CHECKER)
 }
 
-/// The workers of both nodes that call the script rest.
+/// A lab in which the resource is steady on both nodes that run the script.
 fn resting() -> Lab {
     let lab = plan(&["a", "b", "w"]).set("heartbeat_interval", "500ms").loopback();
     lab.run_standard();
@@ -26,7 +27,7 @@ fn resting() -> Lab {
     lab
 }
 
-/// Nothing was stopped, started or taken over.
+/// Asserts that nothing was stopped, restarted or taken over.
 fn assert_untouched(lab: &Lab) {
     let calls = |call: &str| (lab.count("a", call), lab.count("b", call));
     assert_eq!((calls("start res"), calls("stop res").0), ((1, 0), 0));
@@ -54,14 +55,14 @@ fn a_resource_that_dies_while_its_worker_rests_is_started_again_and_the_history_
     lab.wait_after(start, "a", "up res");
     lab.wait_status("a", "primary", "run");
     let told = || lab.ctl_history("a", &[]).lines().filter(|line| line.contains("status: exit code 1")).count();
-    // Before the first start, and now: not by both who have asked.
+    // One entry from before the first start and one from now. The status runner and the worker must not both record it.
     wait_for("the history has it", || told() == 2);
     assert_eq!((lab.count("a", "start res"), lab.count("b", "start res")), (2, 0));
 }
 
 #[test]
 fn a_host_that_dies_while_all_rest_is_replaced() {
-    // Their names have a domain, and those of the configuration have none.
+    // These host names have a domain, unlike the names in the configuration.
     let Some(lab) = plan(&["a", "b", "w"]).set("heartbeat_interval", "500ms").hosts() else { return };
     lab.run_standard();
     wait_for("the workers rest", || ["a", "b"].iter().all(|node| checker(&lab, node).is_some()));
@@ -134,7 +135,7 @@ fn a_status_that_has_become_slow_is_its_workers_to_mind_again() {
         let worker = lab.worker("a", "hastmon: res (primary)").unwrap();
         !process::children(worker).is_empty()
     };
-    // The first slow call is not its own.
+    // The first slow run still belongs to the status runner.
     wait_for("the worker calls it", parent_is_worker);
     pause(Duration::from_secs(4));
     assert_untouched(&lab);

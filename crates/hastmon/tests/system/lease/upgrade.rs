@@ -1,4 +1,4 @@
-//! From protocol 0 to the lease, node by node.
+//! Tests the upgrade from protocol 0 to the lease, node by node.
 
 use super::{wait_line, wait_says};
 use crate::support::plan::Plan;
@@ -6,7 +6,7 @@ use crate::support::time::wait_for;
 
 #[test]
 fn a_cluster_goes_over_to_the_lease_node_by_node_with_one_interruption() {
-    // Voters without a record, of whom one is missing, wait for the time of a lease and a `stop`.
+    // While one voter is missing, voters without a record wait for a lease plus a stop budget.
     let lab = Plan::new(&["a", "b", "w"]).set("lease", "3s").loopback();
     lab.run_standard();
     for (node, role) in [("w", "watchdog"), ("b", "secondary")] {
@@ -20,7 +20,7 @@ fn a_cluster_goes_over_to_the_lease_node_by_node_with_one_interruption() {
         });
     }
     lab.wait_status("b", "secondary", "stopped");
-    // b and w are a majority, and go by the primary that they see.
+    // b and w form a quorum, but do not take over while they see the legacy primary.
     wait_says(&lab, "b", "standby", "would take over");
     crate::support::time::stays(std::time::Duration::from_secs(6), "it runs on a", || lab.running("a") == 1);
     assert_eq!(lab.stop("a"), 0);

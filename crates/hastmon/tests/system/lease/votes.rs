@@ -1,4 +1,4 @@
-//! What a node has promised, and the disk that it is written to.
+//! Tests of vote records and of faults of the disk that stores them.
 
 use std::fs;
 use std::path::PathBuf;
@@ -13,10 +13,10 @@ use crate::support::plan::Plan;
 use crate::support::process;
 use crate::support::time::{now_ns, seconds, stays, wait_for};
 
-/// Cut off by the clock of the record, and the pace of clocks.
+/// Tolerance in seconds for the event log's truncated times and for clock drift.
 const BLUR: f64 = 0.05;
 
-/// Votes bind for 12.12 s: long enough to see that they do.
+/// A plan with a hold of 12.12 s, long enough to observe.
 fn slow() -> Plan {
     plan(&["a", "b", "w"]).set("lease", "8").set("stop_timeout", "4")
 }
@@ -40,7 +40,7 @@ fn a_voter_that_was_killed_is_bound_for_the_whole_time_from_its_start_on() {
     assert!(fs::read_to_string(record(&lab, "w")).unwrap().contains("holder a\n"));
     let up = lab.wait_after(start, "b", "up res");
     let waited = seconds(up - start);
-    // b itself was started before w, and its vote is one of the two that are needed: w decides.
+    // b was started before w and needs both votes, so the vote of w determines the time.
     assert!(waited >= 12.12 - BLUR, "started after {waited:.2} s");
     assert!(fs::read_to_string(record(&lab, "w")).unwrap().contains("holder b\n"));
 }
@@ -95,7 +95,7 @@ fn a_record_is_written_for_a_new_epoch_and_not_for_a_renewal() {
     assert_eq!(["a", "b", "w"].map(written), before);
 }
 
-/// Has the nodes start with a state directory of 4 kB, in which there is no room besides the lock.
+/// Starts a node with a state directory of 4 kB, which has room only for the lock.
 fn start_with_full_disk(lab: &Lab, node: &str) {
     let dir = lab.state_dir(node);
     fs::create_dir_all(&dir).unwrap();
@@ -120,14 +120,14 @@ fn a_node_that_cannot_write_its_vote_gives_none_and_says_so() {
     }
     wait_says(&lab, "a", "waits", "cannot write its vote to disk");
     assert_eq!((lab.running("a"), lab.count("a", "start res")), (0, 0));
-    // With room for one of them there is a majority.
+    // Once one of the two has disk space, there is a quorum.
     lab.power_off("w");
     lab.start("w");
     lab.wait_status("a", "primary", "run");
     wait_says(&lab, "a", "lease", "2 of 3 votes");
 }
 
-/// Has a node start with a state directory that is a file system of its own, which other processes do not see.
+/// Starts a node with its state directory on a private file system that other processes do not see.
 pub(super) fn start_with_own_disk(lab: &Lab, node: &str) {
     let dir = lab.state_dir(node);
     fs::create_dir_all(&dir).unwrap();
@@ -135,7 +135,7 @@ pub(super) fn start_with_own_disk(lab: &Lab, node: &str) {
     lab.start_under(node, &["unshare", "--mount", "sh", "-c", &script, "sh"]);
 }
 
-/// Does something where a node's daemon sees its files.
+/// Runs shell text in the mount namespace of a node's daemon.
 pub(super) fn where_it_is(lab: &Lab, node: &str, shell: &str) {
     let script = format!("cd / && dir={} && {shell}", lab.state_dir(node).display());
     let pid = lab.pid(node).to_string();
@@ -143,7 +143,7 @@ pub(super) fn where_it_is(lab: &Lab, node: &str, shell: &str) {
     assert_eq!(output.code, 0, "{shell}: {output:?}");
 }
 
-/// The disk of the watchdog's votes breaks, then that of the secondary's too, while the primary goes on; then they are mended.
+/// Breaks the state disk of the witness and then of the secondary while the primary runs, and finally repairs both.
 fn while_it_runs(breaks: &str, mends: &str, words: &str) {
     if hosts::are_skipped() {
         return;
@@ -159,7 +159,7 @@ fn while_it_runs(breaks: &str, mends: &str, words: &str) {
     lab.wait_status("a", "primary", "run");
     wait_says(&lab, "a", "lease", "3 of 3 votes");
     where_it_is(&lab, "w", breaks);
-    // Renewals write nothing; a new worker asks for a new lease.
+    // Renewals write nothing, but a new worker requests a new lease.
     let kill_worker = || {
         let before = epoch(&lab, "a");
         let worker = lab.worker("a", "hastmon: res (primary)").unwrap();
@@ -173,7 +173,8 @@ fn while_it_runs(breaks: &str, mends: &str, words: &str) {
     wait_says(&lab, "a", "lease", "2 of 3 votes");
     lab.wait_status("a", "primary", "run");
     assert_eq!((lab.count("a", "stop res"), lab.res("b").says("votes")), (0, ""));
-    // Without the other one there is no majority for anything new: the lease that is held goes on, and nobody else can have it.
+    // With both disks broken there is no quorum for a new lease. The current lease continues, and no other node can win
+    // one.
     where_it_is(&lab, "b", breaks);
     stays(std::time::Duration::from_secs(4), "it runs on a", || lab.running("a") == 1);
     lab.power_off("a");

@@ -1,8 +1,8 @@
-//! Sockets and names change at a reload, without a gap.
+//! Tests that a reload changes sockets and names without a gap in service.
 
 use super::*;
 
-/// Calls `works` in a loop while `change` runs: how often it did. Panics when it once does not.
+/// Calls `works` in a loop while `change` runs, and returns the number of calls. Panics if any call fails.
 fn while_it_works(works: impl Fn() -> bool + Sync, change: impl FnOnce()) -> usize {
     let over = AtomicBool::new(false);
     std::thread::scope(|scope| {
@@ -14,7 +14,7 @@ fn while_it_works(works: impl Fn() -> bool + Sync, change: impl FnOnce()) -> usi
             }
             times
         });
-        // Set even when the change fails, so that the thread ends.
+        // Set the flag even if the change panics, so that the thread exits.
         struct Over<'a>(&'a AtomicBool);
         impl Drop for Over<'_> {
             fn drop(&mut self) {
@@ -35,7 +35,7 @@ fn free_port() -> u16 {
 
 #[test]
 fn the_listen_address_moves_without_a_gap_also_from_one_address_to_all_and_back() {
-    // Longer heartbeats than the test: the session is heard at its end.
+    // The heartbeat is longer than the test, so the session is still open at its end.
     let lab = Plan::new(&["a", "b", "c", "w"]).loopback();
     let friends = (Own, "heartbeat_interval 60\nremote @b\nfriends @w");
     let port = free_port();
@@ -49,7 +49,7 @@ fn the_listen_address_moves_without_a_gap_also_from_one_address_to_all_and_back(
     let worker = wait_some("it has a worker", || lab.worker("a", title));
     let from = lab.ip("w");
     let mut session = Session::open(lab.ip("b"), here, "res", 0, None).unwrap();
-    // The third: it may have moved to the first while the second was asked.
+    // Try the first address again, because the daemon may have moved to it while the second was tried.
     let works = || [here, elsewhere, here].into_iter().any(|address| answers(from, address));
     let times = while_it_works(works, || {
         for listen in [all, here, elsewhere, all, elsewhere, here].into_iter().cycle().take(24) {
@@ -63,7 +63,7 @@ fn the_listen_address_moves_without_a_gap_also_from_one_address_to_all_and_back(
     assert!(session.heartbeat(peer::RUN).is_some(), "a connection that is open stays");
     assert!(!answers(from, elsewhere), "what it has left is closed");
     assert_eq!(lab.worker("a", title), Some(worker));
-    // Another notation of the same address.
+    // A different notation of the same address must not reopen the socket.
     let before = sockets(lab.pid("a"));
     lab.write_config(&file(&lab, &[friends, (Node, &format!("listen tcp4://{here}"))]));
     reloaded(&lab, "a");
@@ -137,7 +137,7 @@ fn a_name_that_is_new_is_looked_up_at_once() {
     assert!(!answers(Ipv4Addr::LOCALHOST, lab.listens("a")));
     lab.write_config(&file(&lab, &[(Top, "friends localhost no-such-host.invalid")]));
     reloaded(&lab, "a");
-    // A third of the time after which names are looked up again.
+    // This is a third of the interval at which names are resolved again.
     wait_some_within(Duration::from_secs(10), "who has that name is answered", || {
         answers(Ipv4Addr::LOCALHOST, lab.listens("a")).then_some(())
     });

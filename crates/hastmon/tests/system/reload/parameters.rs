@@ -1,20 +1,22 @@
-//! Each parameter takes effect at a reload, wherever it stands.
+//! Tests that each parameter takes effect at a reload, in every scope.
 
 use super::*;
 
-/// What one parameter changes: its lines before and after, and what a test sees of it on node a.
+/// A test case for one parameter: its lines before and after the reload, and the effect on node a.
 struct Case {
     parameter: &'static str,
     place: Place,
     before: &'static str,
     after: &'static str,
-    /// What else stands in the resource's section of this node.
+    /// Additional lines in the resource's section for this node.
     beside: &'static str,
-    /// Brings about what the parameter matters for, calls its second argument to reload, and waits for the effect.
+    /// Sets up the situation in which the parameter matters, calls its second argument to reload, and waits for the
+    /// effect.
     shows: fn(&Lab, &dyn Fn()),
 }
 
-/// Parameters that have tests of their own below or, those of the lease and of turns, beside the tests of what they are for.
+/// Parameters that have their own tests, either below or with the tests of their feature, such as the lease and the
+/// start queue.
 const ELSEWHERE: [&str; 21] = [
     "hardware_watchdog",
     "auto_takeover",
@@ -64,7 +66,7 @@ fn cases() -> Vec<Case> {
             assert!(Session::open(lab.ip("c"), lab.listens("a"), "res", 0, None).is_ok());
         }),
         case("remote", "remote none", "remote @b", "", |lab, reload| {
-            // Nobody was expected to speak: the silence begins now.
+            // No remote was configured before, so the silence is counted from the reload.
             lab.role("a", "primary");
             lab.wait_status("a", "primary", "run");
             let calls = lab.count("a", "status res");
@@ -191,7 +193,8 @@ fn cases() -> Vec<Case> {
             lab.role("a", "secondary");
             lab.wait_status("a", "secondary", "stopped");
             reload();
-            // A call that has begun keeps its limit: the worker must have its settings first, and hears of a complaint after them.
+            // A running hook keeps its timeout, so the worker must get its settings first. A complaint reaches the
+            // worker only after them.
             complain_until(lab, "complain res");
             lab.before("a", "status", HANGS);
             lab.wait_call("a", "terminated", 1);
@@ -209,7 +212,7 @@ fn cases() -> Vec<Case> {
 const SLOW: &str = "heartbeat_interval 600";
 const FAST: &str = "heartbeat_interval 200ms";
 
-/// Complains until something has happened on node a: a complaint may be lost on a busy machine.
+/// Complains repeatedly until an event has occurred on node a, because a complaint may be lost on a busy machine.
 fn complain_until(lab: &Lab, call: &str) {
     wait_for(&format!("`{call}` on a"), || {
         complain(lab.ip("w"), lab.listens("a"), "res", None);
@@ -238,7 +241,7 @@ fn run_case(case: &Case) {
         assert!(changes.contains("1 changed (res)"), "{changes}");
         wait_for("the worker has its new settings", || lab.log_text("a").contains("[res] configuration changed"));
         let after = wait_some("it has a worker", of_a_worker);
-        // On a machine that stands still for seconds one is killed for its silence.
+        // If the machine stalls for seconds, the worker is killed as hung, which is allowed.
         let goes_on = before.0 != after.0 || before.1 == after.1;
         assert!(goes_on || lab.log_text("a").contains("killing it"), "a new worker: {after:?} after {before:?}");
     });
@@ -347,7 +350,7 @@ fn a_new_exec_restarts_what_runs_with_the_script_that_started_it() {
     let text = fs::read_to_string(&old).unwrap();
     fs::write(&new, text.replacen("\nrun=", "\nlog \"by-new-$event\" \"$name\"\nrun=", 1)).unwrap();
     fs::set_permissions(&new, fs::metadata(&old).unwrap().permissions()).unwrap();
-    // The function must be known before it is called.
+    // Move the `log` call after the definition of that shell function.
     let text = fs::read_to_string(&new).unwrap();
     let call = "log \"by-new-$event\" \"$name\"\n";
     fs::write(&new, text.replacen(call, "", 1).replacen("\ncase $event", &format!("\n{call}case $event"), 1)).unwrap();

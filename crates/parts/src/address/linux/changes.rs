@@ -1,4 +1,4 @@
-//! Hears of changes to links and addresses of this host.
+//! Subscribes to changes of this host's links and addresses.
 
 use std::io;
 use std::net::IpAddr;
@@ -10,17 +10,17 @@ use rustix::net::{RecvFlags, SocketFlags, SocketType, bind, recv, socket_with};
 
 use super::netlink::{LONGEST_ANSWER, NEW_ADDRESS, messages};
 
-/// Links, and the addresses of each family, as groups of that socket.
+/// The netlink multicast groups for links and for the addresses of each family.
 const LINKS: u32 = 0x1;
 const ADDRESSES_V4: u32 = 0x10;
 const ADDRESSES_V6: u32 = 0x100;
 
-/// A socket that becomes readable at each change.
+/// A socket that becomes readable when a link, or an address of the family of `ip`, changes.
 pub(in super::super) fn changes(ip: IpAddr) -> io::Result<OwnedFd> {
     hear(LINKS | if ip.is_ipv4() { ADDRESSES_V4 } else { ADDRESSES_V6 })
 }
 
-/// The same for links alone.
+/// A socket that becomes readable when a link changes.
 pub(in super::super) fn changes_of_links() -> io::Result<OwnedFd> {
     hear(LINKS)
 }
@@ -32,7 +32,8 @@ fn hear(groups: u32) -> io::Result<OwnedFd> {
     Ok(socket)
 }
 
-/// Reads all that has changed: whether it may concern this address. A failover brings hundreds of new ones, which do not.
+/// Drains the socket and returns whether any change may affect this address. New other addresses are ignored, because a
+/// failover adds hundreds.
 pub(in super::super) fn may_concern(socket: &OwnedFd, ip: IpAddr) -> bool {
     let octets = match ip {
         IpAddr::V4(ip) => ip.octets().to_vec(),
@@ -50,7 +51,7 @@ pub(in super::super) fn may_concern(socket: &OwnedFd, ip: IpAddr) -> bool {
             }
             Err(Errno::AGAIN) => return concerns,
             Err(Errno::INTR) => {}
-            // There was more than it has room for.
+            // The socket buffer overflowed, so changes were lost.
             Err(Errno::NOBUFS) => concerns = true,
             Err(_) => return true,
         }

@@ -1,4 +1,5 @@
-//! Tells the neighbours on an Ethernet link who has an address, and asks them: by ARP for IPv4, by neighbour discovery for IPv6.
+//! Announces an address to the neighbours on an Ethernet link, and probes for duplicates: with ARP for IPv4, and
+//! neighbour discovery for IPv6.
 
 use std::fs;
 use std::io;
@@ -18,9 +19,10 @@ use super::super::link::Link;
 
 type Mac = [u8; 6];
 
-/// A neighbour answers within 1 ms; one that is busy is asked again at the next look. Nobody answers as a rule, so each look takes this long.
+/// How long a probe waits for a reply. A neighbour replies within 1 ms, and a busy one is caught by the next probe.
+/// Usually there is no reply, so each probe takes this long.
 const PATIENCE_NS: i64 = 20_000_000;
-/// Longer than any answer that counts; the rest is cut off.
+/// The receive buffer size. It holds any relevant reply; longer packets are truncated.
 const LONGEST_ANSWER: usize = 256;
 
 const REQUEST: u8 = 1;
@@ -31,19 +33,20 @@ const FROM_ROUTER: u8 = 0x80;
 const OVERRIDE: u8 = 0x20;
 const ALL_NODES: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 1);
 
-/// Tells all neighbours that the address is here. Does nothing where there are none.
+/// Announces the address to all neighbours. Does nothing on a link without neighbours.
 pub(in super::super) fn announce(link: &Link, ip: IpAddr) -> io::Result<()> {
     let Some(mac) = mac_of(link) else { return Ok(()) };
     match ip {
         IpAddr::V4(ip) => {
-            // Without a protocol it hears nothing, and is made at once.
+            // Without a protocol, the socket receives nothing and is created at once.
             let socket = arp_socket(None)?;
-            // Some devices heed only the one, some only the other.
+            // Some devices act only on a request, others only on a reply.
             send_frame(&socket, link, &arp(REQUEST, mac, ip, [0; 6], ip))?;
             send_frame(&socket, link, &arp(REPLY, mac, ip, mac, ip))?;
         }
         IpAddr::V6(ip) => {
-            // A host that was known as a router, and says that it is none, is taken out of the routes of its neighbours.
+            // Set the router flag if we forward: neighbours drop their routes through a known router that advertises
+            // without it.
             let forwarding = fs::read_to_string(format!("/proc/sys/net/ipv6/conf/{}/forwarding", link.name));
             let router = if forwarding.is_ok_and(|value| value.trim() != "0") { FROM_ROUTER } else { 0 };
             let packet = discovery(ADVERTISEMENT, router | OVERRIDE, ip, mac);
@@ -60,12 +63,12 @@ pub(in super::super) fn other_holder(links: &[Link], link: &Link, ip: IpAddr) ->
     let found = match ip {
         IpAddr::V4(ip) => {
             let socket = arp_socket(Some(eth::ARP))?;
-            // From nobody: so it changes nothing in what neighbours know (RFC 5227).
+            // The sender address is unspecified, so the probe does not change the neighbours' caches (RFC 5227).
             send_frame(&socket, link, &arp(REQUEST, mac, Ipv4Addr::UNSPECIFIED, [0; 6], ip))?;
             answer(&socket, links, |frame| arp_sender(frame, mac, ip))?
         }
         IpAddr::V6(ip) => {
-            // Answers come to an address that no packet from beyond the link can have.
+            // Send from a link-local address, so that replies can only come from this link.
             let local = link.held.iter().find_map(|held| match held.ip {
                 IpAddr::V6(own) if own.is_unicast_link_local() && own != ip && !held.is_tentative => Some(own),
                 _ => None,
@@ -80,7 +83,8 @@ pub(in super::super) fn other_holder(links: &[Link], link: &Link, ip: IpAddr) ->
     Ok(found.map(|mac| mac.map(|byte| format!("{byte:02x}")).join(":")))
 }
 
-/// The first other host that an answer names, before the patience ends. A host answers for an address on all its interfaces: none of ours counts.
+/// Waits for the first reply from another host, until the timeout. Replies from our own interfaces are ignored, because
+/// a host answers for an address on all of them.
 fn answer(socket: &OwnedFd, links: &[Link], sender: impl Fn(&[u8]) -> Option<Mac>) -> io::Result<Option<Mac>> {
     let now = || {
         let time = clock_gettime(ClockId::Monotonic);
@@ -104,7 +108,7 @@ fn answer(socket: &OwnedFd, links: &[Link], sender: impl Fn(&[u8]) -> Option<Mac
     }
 }
 
-/// The address of an Ethernet interface that has neighbours.
+/// The MAC address of an Ethernet interface; `None` for other kinds.
 fn mac_of(link: &Link) -> Option<Mac> {
     /// `ARPHRD_ETHER`.
     const ETHERNET: u16 = 1;
@@ -112,7 +116,7 @@ fn mac_of(link: &Link) -> Option<Mac> {
     hardware.addr().filter(|mac| *mac != [0; 6])
 }
 
-/// A socket for all interfaces. To bind it to one would take the kernel some 10 ms, in which clients wait.
+/// A socket for all interfaces. Binding it to one would take the kernel about 10 ms, during which clients wait.
 fn arp_socket(protocol: Option<Protocol>) -> io::Result<OwnedFd> {
     Ok(socket_with(AddressFamily::PACKET, SocketType::RAW, SocketFlags::CLOEXEC, protocol)?)
 }
@@ -123,13 +127,13 @@ fn send_frame(socket: &OwnedFd, link: &Link, frame: &[u8]) -> io::Result<()> {
     Ok(())
 }
 
-/// A broadcast frame.
+/// Builds a broadcast ARP frame.
 fn arp(kind: u8, mac: Mac, from: Ipv4Addr, to: Mac, ip: Ipv4Addr) -> Vec<u8> {
     let head = [8, 6, 0, 1, 8, 0, 6, 4, 0, kind];
     [&[0xff; 6][..], &mac, &head, &mac, &from.octets(), &to, &ip.octets()].concat()
 }
 
-/// Who answers us that it has the address.
+/// The sender's MAC address, if the frame is an ARP reply to us for `ip`.
 fn arp_sender(frame: &[u8], me: Mac, ip: Ipv4Addr) -> Option<Mac> {
     let is_answer = frame.get(..6)? == me && frame.get(12..22)? == [8, 6, 0, 1, 8, 0, 6, 4, 0, REPLY];
     let sender = frame.get(22..)?.first_chunk()?;
@@ -138,7 +142,7 @@ fn arp_sender(frame: &[u8], me: Mac, ip: Ipv4Addr) -> Option<Mac> {
 
 fn discovery_socket(link: &Link, from: Ipv6Addr) -> io::Result<OwnedFd> {
     let socket = socket_with(AddressFamily::INET6, SocketType::RAW, SocketFlags::CLOEXEC, Some(ipproto::ICMPV6))?;
-    // Receivers drop what may have come over a router.
+    // Receivers require a hop limit of 255, which proves that no router was crossed.
     set_ipv6_multicast_hops(&socket, 255)?;
     set_ipv6_multicast_loop(&socket, false)?;
     let scope = if from.is_unicast_link_local() { link.index } else { 0 };
@@ -146,19 +150,19 @@ fn discovery_socket(link: &Link, from: Ipv6Addr) -> io::Result<OwnedFd> {
     Ok(socket)
 }
 
-/// Who has the address, or that we have it, with our hardware address. The kernel adds the checksum.
+/// Builds a neighbour solicitation or advertisement with our MAC address. The kernel adds the checksum.
 fn discovery(kind: u8, flags: u8, ip: Ipv6Addr, mac: Mac) -> Vec<u8> {
     let option = if kind == SOLICITATION { 1 } else { 2 };
     [&[kind, 0, 0, 0, flags, 0, 0, 0][..], &ip.octets(), &[option, 1], &mac].concat()
 }
 
-/// The group in which every host with this address listens.
+/// The solicited-node multicast group of an address.
 fn solicited(ip: Ipv6Addr) -> Ipv6Addr {
     let [.., a, b, c] = ip.octets();
     Ipv6Addr::from([0xff, 2, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1, 0xff, a, b, c])
 }
 
-/// Who says that it has the address.
+/// The advertised MAC address, if the packet is a neighbour advertisement for `ip`.
 fn advertiser(packet: &[u8], ip: Ipv6Addr) -> Option<Mac> {
     let is_answer = packet.first() == Some(&ADVERTISEMENT) && packet.get(8..24)? == ip.octets();
     let option = packet.get(24..26)? == [2, 1];

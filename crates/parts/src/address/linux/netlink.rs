@@ -19,9 +19,9 @@ const NEW_ROUTE: u16 = 24;
 const FIND_ROUTE: u16 = 26;
 
 const HEADER_LENGTH: usize = 16;
-/// The kernel sends no more at once.
+/// The kernel sends no more than this in one datagram.
 pub(super) const LONGEST_ANSWER: usize = 64 << 10;
-/// A list during which something changes lacks some, and is asked for again. So many changes in a row are somebody else's fault.
+/// A dump that is interrupted by a change is incomplete and is retried, up to this many attempts.
 const TRIES: usize = 10;
 
 #[derive(Clone, Copy)]
@@ -39,11 +39,11 @@ pub(super) fn change(change: Change, address: &AddressMessage) -> io::Result<()>
     ask(kind, flags | NLM_F_ACK, &bytes(address)).map(drop)
 }
 
-/// Whether packets to an address end at this host.
+/// Whether packets to an address are delivered locally.
 pub(super) fn ends_here(ip: Ipv6Addr) -> io::Result<bool> {
-    /// `RTN_LOCAL`, as the eighth byte of a route has it.
+    /// `RTN_LOCAL`, the route type in the eighth byte of a route message.
     const LOCAL: u8 = 2;
-    // A route of IPv6 to a single address, which follows as an attribute of 20 bytes and type 1.
+    // An IPv6 route to a single address, which follows as an attribute of length 20 and type 1.
     let attribute = [20_u16.to_ne_bytes(), 1_u16.to_ne_bytes()].concat();
     let route = [&[10, 128, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0][..], &attribute, &ip.octets()].concat();
     let found = ask(FIND_ROUTE, NLM_F_ACK, &route)?.unwrap_or_default();
@@ -62,7 +62,7 @@ pub(super) fn addresses(family: AddressFamily) -> io::Result<Vec<AddressMessage>
     all.header.family = family;
     for _ in 0..TRIES {
         if let Some(found) = ask(LIST_ADDRESSES, NLM_F_DUMP, &bytes(&all))? {
-            // A kernel without IPv6 answers with what it has.
+            // A kernel without IPv6 replies with addresses of other families.
             let own = found.iter().filter(|message| message.first() == Some(&u8::from(family)));
             return own.map(|message| AddressMessage::parse(message).map_err(io::Error::other)).collect();
         }
@@ -70,8 +70,8 @@ pub(super) fn addresses(family: AddressFamily) -> io::Result<Vec<AddressMessage>
     Err(io::Error::other("the addresses of this host change all the time"))
 }
 
-/// The addresses or routes that answer a request. It has a socket of its own, so that every answer belongs to it. `None` if the list has changed
-/// meanwhile.
+/// Sends a request and returns the addresses or routes in the reply. Uses its own socket, so every reply belongs to
+/// this request. `None` if the list changed during the dump.
 fn ask(kind: u16, flags: u16, body: &[u8]) -> io::Result<Option<Vec<Vec<u8>>>> {
     let kernel = SocketAddrNetlink::new(0, 0);
     let socket = socket_with(rustix::net::AddressFamily::NETLINK, SocketType::RAW, SocketFlags::CLOEXEC, None)?;
@@ -95,7 +95,7 @@ fn request(kind: u16, flags: u16, body: &[u8]) -> io::Result<Vec<u8>> {
     Ok([&front, body].concat())
 }
 
-/// The kind and the body of each message that came at once, up to the first that cannot be read.
+/// The type and body of each message in a datagram, up to the first malformed one.
 pub(super) fn messages(mut bytes: &[u8]) -> Vec<(u16, &[u8])> {
     let mut found = Vec::new();
     while let Ok(message) = NetlinkBuffer::new_checked(bytes) {
@@ -114,7 +114,7 @@ struct Answer {
 }
 
 impl Answer {
-    /// Reads the messages that came at once.
+    /// Reads the messages of one datagram.
     fn read(&mut self, mut bytes: &[u8]) -> io::Result<()> {
         while !bytes.is_empty() && !self.is_complete {
             let message = NetlinkBuffer::new_checked(bytes).map_err(io::Error::other)?;
@@ -123,7 +123,7 @@ impl Answer {
             self.has_changed |= message.flags() & NLM_F_DUMP_INTR != 0;
             match message.message_type() {
                 NEW_ADDRESS | NEW_ROUTE => self.found.push(body.to_vec()),
-                // Both begin with an error of the system, negative; 0 is none.
+                // Both begin with a negated errno; 0 means success.
                 NLMSG_DONE | NLMSG_ERROR => {
                     let code = body.first_chunk().map_or(0, |code| i32::from_ne_bytes(*code));
                     if code != 0 {

@@ -1,5 +1,5 @@
-//! Keeps the other addresses of a subnet. IPv4 addresses with the same subnet hang on the first of them, and the kernel takes all away with it, unless
-//! it is told to promote the next one. systemd tells it that at boot; elsewhere it may not be so.
+//! Preserves the other addresses of a subnet when one is removed. The kernel deletes all secondary IPv4 addresses along
+//! with their primary, unless `promote_secondaries` is on. systemd turns it on at boot, but other systems may not.
 
 use std::fs;
 use std::io;
@@ -10,10 +10,10 @@ use netlink_packet_route::address::AddressHeaderFlags;
 use super::super::link::{Held, Link};
 use super::super::subnet::Subnet;
 
-/// The setting is put back with this value.
+/// A guard that turns `promote_secondaries` off again when dropped.
 pub(super) struct Promotion(PathBuf);
 
-/// Sees to it that no other address goes with this one.
+/// Turns on `promote_secondaries` if removing this address would also remove others.
 pub(super) fn keep_others(link: &Link, held: &Held) -> io::Result<Option<Promotion>> {
     let subnet = Subnet { ip: held.ip, prefix: held.prefix };
     let is_secondary = |held: &Held| held.handle.header.flags.contains(AddressHeaderFlags::Secondary);
@@ -40,7 +40,7 @@ pub(super) fn keep_others(link: &Link, held: &Held) -> io::Result<Option<Promoti
 
 impl Drop for Promotion {
     fn drop(&mut self) {
-        // If it stays on, addresses are kept that would have been lost.
+        // A failure is harmless: the setting only preserves addresses.
         let _ = fs::write(&self.0, "0");
     }
 }

@@ -1,10 +1,11 @@
-//! What a real systemd does not show: one that hangs, does not answer or does not obey, or has the units of a package. All else is tried on real ones, by packaging/units.
+//! Tests with a mock systemd, for cases that a real one does not show: hangs, no reply, ignored commands and packaged
+//! units. Everything else is tested on real systems by packaging/units.
 
 use super::super::stand_in::{Programs, engine, why};
 use super::super::{Claims, Upkeep};
 use super::*;
 
-/// nginx, in a /run of its own.
+/// An nginx unit with its own /run.
 fn nginx(programs: &Programs) -> Systemd {
     let run = programs.directory().join("run");
     fs::create_dir_all(run.join("systemd/system")).unwrap();
@@ -67,7 +68,7 @@ fn a_systemd_that_has_not_read_the_drop_in_is_made_to_once_and_told_of_when_it_d
     programs.put("shown", INACTIVE);
     let nginx = nginx(&programs);
     assert!(nginx.take_charge().unwrap_err().contains("systemd has not read the files of nginx.service anew"));
-    // As after a call that was cut short: the file is there, and systemd does not know it.
+    // As after an interrupted call: the file exists, but systemd has not loaded it.
     let drop_in = nginx.guard().unwrap().path("nginx.service");
     programs.put("next", &format!("{INACTIVE}DropInPaths=/etc/a.conf {}\nNeedDaemonReload=no\n", drop_in.display()));
     for _ in 0..3 {
@@ -122,7 +123,7 @@ fn a_unit_that_systemd_has_started_again_has_ended_by_itself_and_that_is_told_on
     assert!(why(nginx.status()).contains("has ended by itself"));
     exited(8);
     assert_eq!(nginx.status(), State::Runs);
-    // Where nothing can be noted it would be told for ever.
+    // If the state cannot be saved, the crash is not reported, because it would be reported for ever.
     nginx.guard().unwrap().forbid().unwrap();
     crashed(4);
     assert_eq!(nginx.status(), State::Runs);
@@ -271,7 +272,7 @@ fn a_cluster_of_postgresql_may_be_linked_to_a_service_that_no_boot_starts() {
     let told = |cure: &str| Err(format!("{told}systemctl disable {cure}"));
     assert_eq!(check("UnitFileState=enabled\nWantedBy=multi-user.target"), told("postgresql.service"));
     assert_eq!(check("UnitFileState=static\nWantedBy=multi-user.target"), told(&format!("--runtime {id}")));
-    // At each heartbeat one question is enough.
+    // The status check at each heartbeat needs only one `systemctl` call.
     programs.put("log", "");
     assert_eq!(cluster.status(), State::Stopped);
     assert_eq!(programs.log().lines().count(), 1, "{}", programs.log());

@@ -1,4 +1,4 @@
-//! When a candidate asks for votes, and what it does when it gets none.
+//! Tests of when a candidate requests votes, and what it does if it gets none.
 
 use super::*;
 
@@ -47,7 +47,7 @@ fn a_candidate_asks_for_no_vote_before_a_majority_is_free() {
         cluster.peer("b").refuses = bound("c", ms(1_600));
         cluster.peer("c").refuses = bound("c", s(60));
     });
-    // Each answer tells it anew.
+    // Each reply reports the full remaining time again.
     cluster.wait(s(3));
     assert!(cluster.asked(Kind::Vote).is_empty());
     cluster.order(Order::Stand { highest: 0, released: false, given_back: None });
@@ -57,7 +57,7 @@ fn a_candidate_asks_for_no_vote_before_a_majority_is_free() {
     cluster.wait(ms(999));
     let asked = cluster.asked(Kind::Vote);
     let beat = cluster.said("b").into_iter().rfind(|(at, _)| *at < asked[0].0);
-    // It has counted on since the last one.
+    // The candidate has counted the remaining time down since the last reply.
     assert_eq!((asked.len(), asked[0].0 - beat.unwrap().0), (1, ms(400)));
 }
 
@@ -77,10 +77,11 @@ fn a_voter_that_has_missed_a_release_hears_of_it_from_the_candidate() {
         Said::GivenBack { node, epoch } => (node.as_str(), *epoch) == ("c", 4),
         _ => false,
     };
-    // The lease of somebody else, or none, is nothing to speak of.
+    // Nothing is forwarded if there is no released lease, or if it is that of another node.
     let over = |node: &str, until| Some(GivenBack { node: node.to_string(), epoch: 4, until });
     let now = cluster.bench.now;
-    // Nor one whose votes have run out by now: that for a later lease of that node would be given back.
+    // A release whose votes have expired is not forwarded either: it could free the vote for a later lease of that
+    // node.
     for given_back in [None, over("d", now + s(9)), over("c", now)] {
         cluster.order(Order::Stand { highest: 4, released: true, given_back });
         cluster.wait(ms(20));
@@ -116,7 +117,7 @@ fn the_best_candidate_is_the_first_when_voters_have_waited() {
     }
 }
 
-/// Heartbeats at which `b`, the holder, was asked for its lease.
+/// The number of times that `b`, the holder, was asked for its lease.
 fn claims(prepare: impl Fn(&mut Cluster)) -> usize {
     let mut cluster = Cluster::new(Role::Primary, &[], "priority 50", "");
     for node in ["b", "c"] {
@@ -140,7 +141,7 @@ fn who_was_told_to_be_primary_asks_the_holder_when_that_alone_is_in_its_way() {
     assert_eq!(claims(other_file), 0, "they would not vote for it");
 }
 
-/// Each had run it, and was off when the pause was over.
+/// Each node had run the resource, and was off when the pause ended.
 #[test]
 fn two_primaries_that_run_nothing_do_not_wait_for_votes_that_each_has_kept_for_itself() {
     for (state, gives_its_own_back) in [(State::Stopped, true), (State::Run, false)] {
@@ -177,7 +178,7 @@ fn a_lost_round_gives_its_votes_back_and_comes_again_when_there_is_hope() {
 #[test]
 fn a_round_that_nobody_answers_is_given_up() {
     let cluster = standing("", "", &["b", "c"], |_| {});
-    // It wins at once; the next one does not.
+    // This candidate wins at once. The next one gets no replies.
     assert_eq!(cluster.count(|action| matches!(action, Action::Event(Event::LeaseWon { .. }))), 1);
     let mut cluster = standing("priority 50", "", &["b", "c"], |cluster| cluster.peer("b").priority = 1);
     cluster.peer("b").is_mute = true;
@@ -198,7 +199,7 @@ fn better_candidates_ask_first() {
     assert!(cluster.asked(Kind::Vote).is_empty());
     cluster.wait(ms(1));
     assert_eq!(cluster.asked(Kind::Vote).len(), 1);
-    // A primary or a watchdog is no candidate.
+    // A primary or a witness does not count as a better candidate.
     let cluster = standing("priority 50", "", &["b"], |cluster| {
         cluster.peer("b").priority = 1;
         cluster.peer("b").role = Role::Watchdog;

@@ -1,4 +1,4 @@
-//! Who gives the resource to whom: by the word of an operator, by priority, and to one that was forced.
+//! Tests of moving the resource: by an operator's command, by priority, and to a forced primary.
 
 use super::*;
 use crate::testing::lease::Peer;
@@ -37,7 +37,8 @@ fn friends_that_are_no_nodes_keep_nobody_from_handing_over() {
 
 const NO_ANSWER: &str = "b does not answer: nothing was stopped for it. If it is up, try again in a few seconds";
 
-/// What the operator is told by a standby that asks `b` for the resource, when something happens to `b` before that, and after it.
+/// The errors that the operator gets when a standby requests a handover from `b`. The two functions change `b` before
+/// and after the request.
 fn fetched(before: fn(&mut Peer), after: fn(&mut Peer)) -> Vec<String> {
     let mut cluster = Cluster::new(Role::Secondary, &["b", "c"], "", "");
     (cluster.peer("b").role, cluster.peer("b").state) = (Role::Primary, State::Run);
@@ -58,7 +59,7 @@ fn the_operator_hears_when_the_question_for_the_resource_was_lost_with_its_conne
     assert!(fetched(dies, |b| b.state = State::Stopping).is_empty(), "only the answer was lost");
 }
 
-/// Its host may have lost its power a moment ago: that is noticed later.
+/// The target may have lost power a moment ago, which is detected only later.
 #[test]
 fn nothing_is_stopped_for_a_node_that_does_not_answer() {
     let mut cluster = Cluster::new(Role::Primary, &["b", "c"], "", "");
@@ -72,7 +73,7 @@ fn nothing_is_stopped_for_a_node_that_does_not_answer() {
     assert_eq!((cluster.bench.farewell.take(), cluster.bench.state()), (None, State::Run));
 }
 
-/// A primary that is told to hand over to `b`, which has just become secondary.
+/// A primary that is ordered to hand over to `b`, which has only just become secondary.
 fn too_early() -> Cluster {
     let mut cluster = holder();
     cluster.peer("b").state = State::Unknown;
@@ -139,7 +140,7 @@ fn a_node_that_is_not_ready_gets_nothing() {
     assert_eq!(none, "no secondary is connected");
 }
 
-/// A primary without the lease, which `b` has and runs the resource.
+/// A primary without the lease, while `b` holds the lease and runs the resource.
 fn beside_a_primary(here: &str) -> Cluster {
     let mut cluster = Cluster::new(Role::Primary, &[], here, "");
     for node in ["b", "c"] {
@@ -174,7 +175,7 @@ fn a_forced_primary_starts_alone() {
     assert_eq!(cluster.lease().lease_ends(), Some(crate::lease::FOR_EVER));
 }
 
-/// It would start beside that one as soon as they do not hear each other.
+/// Otherwise the forced node would start a second instance as soon as the two nodes lose contact.
 #[test]
 fn a_word_of_an_operator_that_starts_nothing_is_soon_worth_nothing() {
     let mut cluster = beside_a_primary("");

@@ -1,4 +1,4 @@
-//! Nodes that are off, and nodes that come and go by a new configuration.
+//! Tests with fenced nodes, and with nodes that a reload adds or removes.
 
 use super::*;
 
@@ -23,7 +23,7 @@ fn of_two_nodes_the_one_that_is_left_has_both_votes_until_the_other_votes_again(
     cluster.order(Order::Fenced { node: "b".to_string(), epoch: 6 });
     cluster.wait(s(60));
     assert_eq!((cluster.lease().epoch(), cluster.lease().votes(), cluster.bench.state()), (Some(7), 2, State::Run));
-    // It is back, and keeps to what it had promised before.
+    // The peer has returned, and is still bound by its earlier promise.
     cluster.peer("b").refuses = bound("b", s(30));
     cluster.peer("b").is_up = true;
     cluster.wait(s(60));
@@ -31,7 +31,8 @@ fn of_two_nodes_the_one_that_is_left_has_both_votes_until_the_other_votes_again(
     cluster.peer("b").refuses = None;
     cluster.wait(s(2));
     cluster.peer("b").is_mute = true;
-    // From here on it is a voter like any: without it the lease ends, and with it the time to have it fenced.
+    // The peer is now an ordinary voter again. Without it the lease expires, after the extra time allowed for fencing
+    // it.
     cluster.wait(s(22));
     assert_eq!(cluster.bench.state(), State::Run);
     cluster.wait(s(3));
@@ -41,7 +42,7 @@ fn of_two_nodes_the_one_that_is_left_has_both_votes_until_the_other_votes_again(
 #[test]
 fn nobody_has_the_vote_of_one_that_could_win_with_a_third_node_when_it_is_back() {
     let abc = Voters::new(["a", "b", "c"].map(String::from)).digest();
-    // While a holder has renewed its vote without a majority it says 0 of its voters.
+    // The peer reports 0 as its active set while a holder has renewed its vote without a quorum.
     for (said, counts_a_third) in [(&[][..], false), (&[0], false), (&[abc], true), (&[abc, 0], true)] {
         let resource = lease_config(&["b"], "", "fence /off fence_timeout 20").resources.remove(0);
         let mut cluster = Cluster::of(Role::Primary, resource, &[]);
@@ -62,7 +63,7 @@ fn nobody_has_the_vote_of_one_that_could_win_with_a_third_node_when_it_is_back()
     }
 }
 
-/// Another worker of the resource still ran on this node.
+/// The worker starts late because another worker of the resource was still running on this node.
 #[test]
 fn a_worker_that_begins_late_has_no_such_vote_either() {
     for (theirs, counts) in [(&["a", "b"][..], true), (&["a", "b", "c"], false)] {
@@ -95,8 +96,8 @@ fn only_a_node_whose_daemon_ends_as_well_says_that_it_has_left() {
             cluster.order(Order::LastWord { highest: 9 });
         }
         cluster.order(Order::Leave { reason: "a test".to_string(), goes_on: false });
-        // The next worker of the same daemon could vote for itself, and the other node do without that vote.
-        // The next lease must have a higher epoch than any that this node has seen.
+        // If only the worker exits, the next worker of the same daemon could vote for itself while the peer assumes its
+        // vote. The announced epoch makes the next lease higher than any that this node has seen.
         let last_word = Said::Fenced { node: "a".to_string(), epoch: 9 };
         assert_eq!(cluster.said("b").iter().any(|(_, said)| *said == last_word), daemon_ends);
     }
@@ -165,7 +166,8 @@ fn who_has_other_voters_is_calm_when_the_others_were_asked_by_them() {
     let voters = Voters::of(&new).digest();
     cluster.order(Order::Reconfigure(Box::new(new)));
     cluster.wait(s(5));
-    // It has read the new file as well, and answers the next question, which still goes by those of before.
+    // The peer has loaded the new configuration too, and replies to the next request, which still uses the previous
+    // voter set.
     cluster.peer("b").voters = voters;
     assert!((0..10).any(|_| {
         cluster.wait(s(1));
